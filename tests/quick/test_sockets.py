@@ -90,7 +90,8 @@ def test_all_that_has_arrived_is_received_in_order_over_several_batches(passes: 
             client.sendall(data)
         arrived, left = passes.receive_all([(each, IN) for each in world.port.connections], world.port.connections)
         assert left == []
-        assert arrived == [(each, data[: limits.RECEIVE_BYTES]) for each, data in zip(connections, sent, strict=True)]
+        assert list(arrived) == [each.conversation for each in connections]
+        assert list(arrived.values()) == [data[: limits.RECEIVE_BYTES] for data in sent]
 
 
 def test_python_receives_where_anything_is_special(passes: Passes) -> None:
@@ -103,7 +104,7 @@ def test_python_receives_where_anything_is_special(passes: Passes) -> None:
         tls.channel, draining.draining_until_ms = channel, 1
         events = [(each.socket.fileno(), IN | OUT if each is writable else IN) for each in connections] + [(-1, IN)]
         arrived, left = passes.receive_all(events, world.port.connections)
-        assert arrived == [(plain, b"x")]
+        assert arrived == {plain.conversation: b"x"}
         assert sorted(left) == sorted(events[:3] + events[4:])
         assert [each.socket.recv(9) for each in (tls, draining, writable)] == [b"x"] * 3
 

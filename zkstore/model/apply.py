@@ -143,12 +143,13 @@ def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
     after = pack_int32(-1) + stat if data is None else pack_int32(length) + data + stat
     if is_special:
         after += before[end:]
-    tree.data_bytes += length - end + records_.IMAGE_OVERHEAD
     if path not in tree.touched:
         tree.touched[path] = before
     tree.records[path] = after
+    if grown_bytes := length - end + records_.IMAGE_OVERHEAD:
+        tree.data_bytes += grown_bytes
     if tree.quotas:
-        quotas.resized(tree, path, length - end + records_.IMAGE_OVERHEAD)
+        quotas.resized(tree, path, grown_bytes)
     return stat
 
 

@@ -63,6 +63,8 @@ class LateCounts:
         if self._heads:
             for path in self._heads.keys() & touched.keys():
                 del self._heads[path]
+        if not self.owed:
+            return {}, 0
         counted = {path: records[path] for path in self.owed if path not in touched}
         difference = 0
         for path, before in counted.items():

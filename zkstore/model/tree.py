@@ -333,10 +333,10 @@ class Tree:
         if not touched and not counted:
             return
         self.digest = self.digest + difference + sum_up(touched, self.records) & DIGEST_MASK
-        touched.update(counted)
+        touched |= counted
         if self._capture is not None:
             self._capture.save(touched)
-        self._dirty.update(dict.fromkeys(touched))
+        self._dirty |= dict.fromkeys(touched)
         self.touched = {}
 
     # --- capturing for a checkpoint ---------------------------------------------------------------

@@ -24,7 +24,7 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -159,8 +159,10 @@ class ClientPort:
         if looks:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
-        for first in range(0, len(events), _COHORT):
-            self._serve(events[first : first + _COHORT], reports)
+        while len(events) > _COHORT:
+            self._serve(events[:_COHORT], reports)
+            del events[:_COHORT]
+        self._serve(events, reports)
         if looks:
             self._looks = not self.traffic.end_turn(time.perf_counter())
         if wait_s and not (reports or self._replica.ready or self._replica.role.open_count):
@@ -201,20 +203,15 @@ class ClientPort:
     def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
         """Receive from all of a cohort, then answer all, then send to all. Other sources go to `reports`."""
         connections = self.connections
-        arrived: list[tuple[Connection, bytes]]
-        arrived, events = self._receive_all(events, connections)
-        if arrived:
-            conversations, arrivals = [], []
-            for receiver, data in arrived:  # For one client, two comprehensions would cost two calls more.
-                conversations.append(receiver.conversation)
-                arrivals.append((receiver.conversation, data))
-            self._replica.receive_all(arrivals)
+        plain, events = self._receive_all(events, connections)
+        if plain:
+            self._replica.receive_all(plain.items())
             if self._looks:
-                self.traffic.look(arrived)
-            self._flush_all(conversations)
+                self.traffic.look([(self._by_conversation[each], data) for each, data in plain.items()])
+            self._flush_all(plain)
         if not events:
             return
-        arrived = []
+        arrived: list[tuple[Connection, bytes]] = []
         for descriptor, event in events:
             connection = connections.get(descriptor)
             if connection is not None:
@@ -239,10 +236,10 @@ class ClientPort:
                 self._hear_no_more(connection)
 
     def _receive_plain(
-        self, events: Sequence[tuple[int, int]], connections: dict[int, Connection]
-    ) -> tuple[list[tuple[Connection, bytes]], list[tuple[int, int]]]:
+        self, events: Sequence[tuple[int, int]], connections: Mapping[int, Connection]
+    ) -> tuple[dict[Conversation, bytes], list[tuple[int, int]]]:
         """What has arrived without TLS, and the events that are left. An end of file is left; it shows again."""
-        arrived, left = [], []
+        arrived, left = {}, []
         for descriptor, event in events:
             connection = connections.get(descriptor)
             if (
@@ -253,7 +250,7 @@ class ClientPort:
             ):
                 try:
                     if data := connection.socket.recv(limits.RECEIVE_BYTES):
-                        arrived.append((connection, data))
+                        arrived[connection.conversation] = data
                         continue
                 except BlockingIOError:
                     continue
@@ -315,13 +312,13 @@ class ClientPort:
             if connection.interest == _IN and conversation.state is _SERVING and not conversation.paused:
                 del ready[conversation]
 
-    def _flush_all(self, conversations: list[Conversation]) -> None:
+    def _flush_all(self, conversations: Iterable[Conversation]) -> None:
         for left in self._send_all(conversations, self._by_conversation):
             if left.socket.fileno() >= 0:
                 self._flush(left)
 
     def _send_plain(
-        self, conversations: list[Conversation], connections: dict[Conversation, Connection]
+        self, conversations: Iterable[Conversation], connections: dict[Conversation, Connection]
     ) -> list[Connection]:
         """Send the answers where nothing is special. Return the connections that `_flush` has to see."""
         left = []

@@ -1,5 +1,5 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol, TypeVar, type_check_only
+from typing import Any, Protocol, TypeVar, type_check_only
 
 _Connection = TypeVar("_Connection")
 _Conversation = TypeVar("_Conversation")
@@ -12,12 +12,12 @@ class Passes(Protocol):
     source_crc: int
     def bind(self, **names: object) -> None: ...
     def receive_all(
-        self, events: Sequence[tuple[int, int]], connections: dict[int, _Connection], /
-    ) -> tuple[list[tuple[_Connection, bytes]], list[tuple[int, int]]]: ...
+        self, events: Sequence[tuple[int, int]], connections: Mapping[int, object], /
+    ) -> tuple[dict[Any, bytes], list[tuple[int, int]]]: ...
     def serve_all(
         self,
         replica: object,
-        arrivals: Sequence[tuple[_Conversation, bytes]],
+        arrivals: Iterable[tuple[_Conversation, bytes]],
         receive: Callable[[_Conversation, bytes], None],
         /,
     ) -> None: ...

@@ -1,4 +1,4 @@
-/* Receiving from many clients and sending to many, as `ClientPort._receive` and `_flush` do when nothing is special.
+/* Receiving from many clients and sending to many, as `ClientPort._receive_plain` and `_send_plain` do.
  * Other threads get the interpreter once for a whole batch, not once for each socket. */
 #include "objects.h"
 #include <sys/epoll.h>
@@ -16,11 +16,11 @@ static bool is_plain(PyObject *connection) {
     return GET(connection, Connection, channel) == Py_None && GET(connection, Connection, draining_until_ms) == Py_None;
 }
 
-/* receive_all(events, connections) -> ([(connection, bytes)], the events that are left to Python)
+/* receive_all(events, connections) -> ({conversation: bytes}, the events that are left to Python)
  * An end of file or an error is left, too: the socket tells Python again. */
 PASS(receive_all) {
     TAKES(2);
-    OWNED PyObject *events = PySequence_Tuple(arguments[0]), *arrived = PyList_New(0), *left = PyList_New(0);
+    OWNED PyObject *events = PySequence_Tuple(arguments[0]), *arrived = PyDict_New(), *left = PyList_New(0);
     Py_ssize_t room = number(py.RECEIVE_BYTES), total = size_of(events);
     /* The pages that no bytes are received into cost nothing. */
     char *buffer = PyErr_Occurred() ? NULL : PyMem_RawMalloc(2 * room);
@@ -46,8 +46,9 @@ PASS(receive_all) {
             for (Job *job = jobs + first; job < jobs + last; job++) {
                 OWNED PyObject *connection = job->connection, *event = job->subject;
                 Py_ssize_t size = Py_MAX(job->moved_bytes, 0);
-                OWNED PyObject *pair = size ? TUPLE(ref(connection), bytes_of(at, size)) : NULL;
-                append(pair ? arrived : left, pair ? pair : event);
+                OWNED PyObject *data = size ? bytes_of(at, size) : NULL;
+                if (data) store(arrived, GET(connection, Connection, conversation), data);
+                else append(left, event);
                 at += size;
             }
         }

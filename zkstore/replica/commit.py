@@ -15,7 +15,6 @@ from zkstore.model.apply import Siblings
 from zkstore.model.integers import pack_int32
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.record import image_end, stat_bytes_of, ttl_ms_of
-from zkstore.model.stat import STAT_BYTES
 from zkstore.model.txns import (
     CREATE,
     CREATE_OVERFLOWING,
@@ -47,7 +46,6 @@ from zkstore.wire.responses import event_frame
 
 _CREATE: Final = int(Opcode.CREATE)
 _ENDED: Final = ConversationState.ENDED
-_FRAMED_REPLY_BYTES: Final = 4 + REPLY_BYTES
 
 
 class Commits:
@@ -82,12 +80,11 @@ class Commits:
             txn: Any = proposal.txn  # what it is, its kind tells
             kind = txn[0]
             tree.zxid = zxid
-            is_plain = kind == CREATE and apply.is_plain(tree, txn)
-            if siblings is not None and not is_plain:
-                siblings = self._finish(siblings)
             if kind == SET_DATA:
+                if siblings is not None:
+                    siblings = self._finish(siblings)
                 path = txn[4]
-                body, body_bytes = set_data(tree, zxid, txn), STAT_BYTES
+                body = set_data(tree, zxid, txn)
                 set_last = versions.get(path)
                 if set_last is not None and set_last[0] == zxid:
                     del versions[path]
@@ -95,7 +92,7 @@ class Commits:
                     outstanding.retire(path, zxid)
                 if path in watched or watched_below:
                     self._tell_changed(path, zxid)
-            elif is_plain:
+            elif kind == CREATE and apply.is_plain(tree, txn):
                 path = txn[4]
                 parent = path.rpartition(b"/")[0] or ROOT
                 if siblings is None or parent != siblings.parent:
@@ -111,8 +108,8 @@ class Commits:
                 body = pack_int32(len(path)) + path
                 if proposal.opcode != _CREATE:
                     body += stat_bytes_of(record)
-                body_bytes = len(body)
             else:
+                siblings = self._finish(siblings)
                 self.commit(proposal, zxid)
                 continue
             asker = proposal.conversation
@@ -133,8 +130,9 @@ class Commits:
             out = asker.out
             if not out:
                 replica.ready[asker] = None
-            out.append(pack(REPLY_BYTES + body_bytes, proposal.xid, zxid, 0) + body)
-            asker.out_bytes += _FRAMED_REPLY_BYTES + body_bytes
+            size = REPLY_BYTES + len(body)
+            out.append(pack(size, proposal.xid, zxid, 0) + body)
+            asker.out_bytes += 4 + size
             asker.sent += 1
             if waiting and type(waiting[0]) is not Proposal:
                 siblings = self._finish(siblings)

@@ -250,15 +250,16 @@ class StateMachine:
 
     # --- clients' requests ------------------------------------------------------------------------
 
-    def flush(self, *, is_sealing: bool = True) -> None:
-        """After conversations were fed: send what is for others, and, if `is_sealing`, propose what this leader was
-        asked for."""
+    def pass_on(self) -> None:
+        """After conversations were fed: send what is for others, and refuse the writes of read-only mode."""
         self._carry_out()
-        if self._leading is None:
-            if isinstance(self.replica.role, ReadOnly):
-                self.replica.role.answer()
-            return
-        while is_sealing and self.propose_next():
+        if type(self.replica.role) is ReadOnly:
+            self.replica.role.answer()
+
+    def flush(self) -> None:
+        """As `pass_on`; and propose what this leader was asked for."""
+        self.pass_on()
+        while self.propose_next():
             pass
 
     def propose_next(self) -> bool:

@@ -16,12 +16,12 @@ txns) before each turn, and calls `tick` now and then.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Final, cast
 
 from zkstore import limits
-from zkstore.errors import InvariantError
+from zkstore.errors import InvariantError, ProtocolError
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree, digest_change
 from zkstore.model.txns import Txn
@@ -44,6 +44,7 @@ from zkstore.zab.membership import Membership
 
 _SIZE: Final = attrgetter("size")
 _DIGESTS_KEPT: Final = 1024
+_SERVING: Final = ConversationState.SERVING  # Python 3.11 is slow to find an enum's members.
 
 
 class Replica(ReplicaState):
@@ -187,12 +188,20 @@ class Replica(ReplicaState):
         else:
             self._serve_all(self, ((conversation, data),), self._receive)
 
-    def receive_all(self, arrivals: Sequence[tuple[Conversation, bytes]]) -> None:
-        """`receive` for several clients, one after the other."""
-        if self._serve_all is None:
-            requests.receive_all(self, arrivals, self._serve)
-        else:
+    def receive_all(self, arrivals: Iterable[tuple[Conversation, bytes]]) -> None:
+        """`receive` for several clients. Most have their session and no bytes left over, and go straight to `serve`."""
+        if self._serve_all is not None:
             self._serve_all(self, arrivals, self._receive)
+            return
+        serve = self._serve
+        for conversation, data in arrivals:
+            if conversation.inbox or conversation.state is not _SERVING:
+                self._receive(conversation, data)
+                continue
+            try:
+                serve(self, conversation, data)
+            except ProtocolError as error:
+                conversation.end(str(error))
 
     def _receive(self, conversation: Conversation, data: bytes) -> None:
         requests.receive(self, conversation, data, self._serve)

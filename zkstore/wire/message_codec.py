@@ -6,7 +6,6 @@ What comes from another server is checked here, each field by its type and its b
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -85,9 +84,12 @@ def _list(fits: _Check) -> _Check:
 
 def _are_identities(value: tuple[Any, ...]) -> bool:
     """Those of a client come with every write that is forwarded, so what was right is remembered; bounded in number and
-    size, for nobody may fill the memory with them. Raises TypeError for some that are not right."""
-    if value in _right_identities:
-        return True
+    size, for nobody may fill the memory with them."""
+    try:
+        if value in _right_identities:
+            return True
+    except TypeError:  # It holds a map, which has no hash.
+        return False
     if not _IDENTITIES(value):
         return False
     if len(value) <= _REMEMBERED_ROWS_MAX:
@@ -115,7 +117,7 @@ def _are_claims(value: Any) -> bool:
 def _is_forward(fields: tuple[Any, ...]) -> bool:
     """Whether these are the right fields of a Forward: all checks in one piece, for one comes with every write.
 
-    The caller has checked the message against PEER_MESSAGE_BYTES_MAX. Raises TypeError for some that are not.
+    The caller has checked the message against PEER_MESSAGE_BYTES_MAX.
     """
     _, ticket, session_id, xid, opcode, body, identities, port = fields
     return (
@@ -136,7 +138,7 @@ def _is_forward(fields: tuple[Any, ...]) -> bool:
 
 
 def _are_forwards(value: Any) -> bool:
-    """A list of whole Forwards. Raises TypeError for some that are not."""
+    """A list of whole Forwards."""
     return (
         type(value) is tuple
         and len(value) <= limits.PEER_LIST_MAX
@@ -221,19 +223,14 @@ def decode(data: bytes) -> Message:
     if type(fields) is not tuple or not fields or type(fields[0]) is not int or fields[0] not in _RECORDS:
         raise PeerMessageError(f"a message of {len(data)} bytes is of no kind that this zkstore knows")
     record, checks = _RECORDS[fields[0]]
-    if record is Forward and len(fields) == len(checks) + 1:
-        with suppress(TypeError):  # what cannot be remembered is complained of below
-            if _is_forward(fields):
-                return _make_forward(fields)
     if len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
-    if record is Forwards:
-        with suppress(TypeError):
-            if _are_forwards(fields[1]):
-                return Forwards(fields[0], tuple(map(_make_forward, fields[1])))
-        raise PeerMessageError(f"Forwards.forwards is {fields[1]!r:.60}")
+    if record is Forward and _is_forward(fields):  # Otherwise the checks below name the wrong field.
+        return _make_forward(fields)
     for number, fits in enumerate(checks, 1):
         if not fits(fields[number]):
             raise PeerMessageError(f"{record.__name__}.{record._fields[number]} is {fields[number]!r:.60}")
+    if record is Forwards:
+        return Forwards(fields[0], tuple(map(_make_forward, fields[1])))
     message: Message = tuple.__new__(record, fields)
     return message

@@ -127,16 +127,7 @@ def decode(data: bytes) -> Segment:
     (crc,) = _CRC.unpack_from(data, _HEADER.size)
     if not _has_right_checksum(data):
         raise DamageError("a segment's checksum does not fit its content", zxid=first_zxid)
-    return Segment(
-        prev_zxid=prev_zxid,
-        first_zxid=first_zxid,
-        last_zxid=first_zxid + count - 1,
-        digest_zxid=digest_zxid,
-        digest=digest,
-        prev_crc=prev_crc,
-        crc=crc,
-        data=data,
-    )
+    return Segment(prev_zxid, first_zxid, first_zxid + count - 1, digest_zxid, digest, prev_crc, crc, data)
 
 
 def _has_right_checksum(data: bytes) -> bool:

@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Set
 from dataclasses import replace
+from functools import partial
 from itertools import chain
+from typing import Final
 
 from zkstore.model.zxid import epoch_of
 from zkstore.wire.messages import ENROLLED, FRESH, LinkMessage
@@ -42,6 +44,11 @@ from zkstore.zab.log_reader import BEGINNING, Point, SegmentChain
 from zkstore.zab.membership import Membership, PeerAddress
 from zkstore.zab.settings import DurableState, PeerSettings
 from zkstore.zab.wildcard_hosts import names_place, with_addresses
+
+# Every write makes these. Calling a NamedTuple's class takes twice as long.
+_make_send: Final = partial(tuple.__new__, Send)
+_make_append: Final = partial(tuple.__new__, Append)
+_make_committed: Final = partial(tuple.__new__, Committed)
 
 
 class Core:
@@ -102,7 +109,7 @@ class Core:
 
     def send(self, link: int, message: LinkMessage) -> None:
         """Send on a link."""
-        self.effects.append(Send(link, message))
+        self.effects.append(_make_send((link, message)))
 
     def hang_up(self, link: int, reason: str) -> None:
         """Close a link."""
@@ -161,7 +168,7 @@ class Core:
         """Put a segment after the end; the caller has checked that it fits there."""
         self.end = (segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
-        self._ask(Append(segment), self.end, len(segment.data))
+        self._ask(_make_append((segment,)), self.end, len(segment.data))
 
     def cut(self, point: Point) -> None:
         """Cut the log back to the end of a segment."""
@@ -265,7 +272,7 @@ class Core:
             ends = self._ends
             while ends and ends[0] <= zxid:
                 ends.popleft()
-            self.effects.append(Committed(zxid))
+            self.effects.append(_make_committed((zxid,)))
 
     # --- who decides ------------------------------------------------------------------------------
 

@@ -301,6 +301,8 @@ class Counting:
     def __init__(self) -> None:
         self.replica = SimpleNamespace(role=SimpleNamespace(open_count=0), pending_count=0, outstanding_bytes=0)
         self.peer = SimpleNamespace(in_flight_count=0)
+        self.effects: list[str] = []
+        self.forwards: list[str] = []
         self.sealed: list[int] = []
         self.carried_out = 0
         self.batching = Batching(cast(StateMachine, self), self.carry_out)
@@ -308,9 +310,12 @@ class Counting:
     def ask(self, count: int) -> None:
         self.replica.role.open_count += count
 
-    def flush(self, *, is_sealing: bool = True) -> None:
+    def pass_on(self) -> None:
+        self.effects, self.forwards = self.effects + self.forwards, []
+
+    def flush(self) -> None:
         role: Any = self.replica.role
-        if is_sealing and role.open_count:
+        if role.open_count:
             self.sealed.append(role.open_count)
             role.open_count = 0
             self.peer.in_flight_count += 1
@@ -329,6 +334,15 @@ def test_a_learner_waits_as_long_for_its_leader_as_a_leader_for_its_quorum(await
     idle_s = learner.batching.before_wait()
     setattr(learner.replica, awaited, 1)
     assert learner.batching.before_wait() == leader.batching.before_wait() > idle_s
+
+
+def test_a_request_that_was_let_in_after_the_others_is_forwarded_before_the_server_waits() -> None:
+    learner = Counting()
+    learner.batching.before_wait()
+    assert learner.carried_out == 0
+    learner.forwards.append("a write")
+    learner.batching.before_wait()
+    assert learner.carried_out == 1
 
 
 def test_the_first_request_waits_for_nobody() -> None:

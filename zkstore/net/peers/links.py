@@ -54,6 +54,7 @@ _SWEEP_S: Final = 0.1
 _DRAIN_S: Final = 1.0  # how long the last messages may take
 _GOSSIP_SILENCE_SHARE: Final = 3  # elections must not wait as long for a connection as a link may
 _EVENTS_PER_TURN: Final = 256
+_GREETING: Final = ConnectionStage.GREETING  # Python 3.11 is slow to find an enum's members.
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +295,7 @@ class PeerLinks:
             await trio.sleep(_SWEEP_S)
             self._door.tick(monotonic_ms())
             for connection in self._reactor.overdue(trio.current_time()):
-                what = "introduction" if connection.stage is ConnectionStage.GREETING else "first message"
+                what = "introduction" if connection.stage is _GREETING else "first message"
                 connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms")
 
     # --- dialling ---------------------------------------------------------------------------------
@@ -355,7 +356,7 @@ class PeerLinks:
 
     def _take(self, connection: PeerConnection, body: bytes) -> None:
         """One message. Raises ProtocolError."""
-        if connection.stage is ConnectionStage.GREETING:
+        if connection.stage is _GREETING:
             if isinstance(connection.introduction, Answering):
                 self._answer(connection, connection.introduction, body)
             elif connection.introduction is not None:

@@ -7,7 +7,7 @@ answered at once whatever else is under way, because a client takes their absenc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from struct import Struct
 from typing import Final
@@ -102,18 +102,6 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
         conversation.end(str(error))
 
 
-def receive_all(replica: ReplicaState, arrivals: Sequence[tuple[Conversation, bytes]], serve: Serve) -> None:
-    """`receive` for several clients. Most have their session and no bytes left over, and go straight to `serve`."""
-    for conversation, data in arrivals:
-        if conversation.inbox or conversation.state is not _SERVING:
-            receive(replica, conversation, data, serve)
-            continue
-        try:
-            serve(replica, conversation, data)
-        except ProtocolError as error:
-            conversation.end(str(error))
-
-
 def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
     """Requests of a client that has its session. Raises ProtocolError.
 
@@ -202,9 +190,9 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if conversation.state is not _SERVING:
             break
         if conversation.out_bytes > SOFT_UNSENT_BYTES or (
-            len(waiting) > 1
+            (in_line := len(waiting)) > 1
             and (
-                not len(waiting) % LOOK_EVERY
+                not in_line % LOOK_EVERY
                 or length > LARGE_BYTES
                 or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
             )

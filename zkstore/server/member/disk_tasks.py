@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
 from zkstore import failpoints
@@ -56,7 +57,8 @@ Memo: TypeAlias = Overrule | Settle
 Task: TypeAlias = DiskEffect | Probe | Memo | GoOver
 
 
-class TaskReport(NamedTuple):
+@dataclass(slots=True)
+class TaskReport:
     """What became of one task.
 
     Attributes:

@@ -265,7 +265,7 @@ class Batching:
         if open_count and self._is_due(open_count):
             self.seal()
         else:
-            self._member.flush(is_sealing=False)
+            self._member.pass_on()
             self._carry_out()
 
     def _is_due(self, open_count: int) -> bool:
@@ -284,8 +284,9 @@ class Batching:
         open_count = self._replica.role.open_count
         if not open_count:
             self._worth_gathering = 0
-            self._member.flush(is_sealing=False)
-            self._carry_out()
+            self._member.pass_on()  # Sending answers may have let in requests that had waited since `gather`.
+            if self._member.effects:
+                self._carry_out()
             awaits_leader = self._replica.pending_count or self._replica.outstanding_bytes
             return _WAIT_FOR_QUORUM_S if awaits_leader else _WAIT_FOR_CLIENTS_S
         if open_count < self._worth_gathering:

@@ -108,6 +108,8 @@ class Handle:
                     return False
                 # What is of this epoch counts only once it has adopted the epoch.
                 return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
+            case Forward() | Forwards() | Revalidate() | SyncRequest():
+                return self.is_up_to_date
             case Pong():
                 return self.stage != WAITING
             case Join():
@@ -120,8 +122,6 @@ class Handle:
                 return self.stage in (SNAPSHOT, INSTALLING) or (self.stage == TRUNCATING and is_lower)
             case NewLeaderAck():
                 return self.new_leader is not None and not self.has_adopted and message.epoch == self.epoch
-            case Forward() | Forwards() | Revalidate() | SyncRequest():
-                return self.is_up_to_date
             case _:
                 return False
 
@@ -146,7 +146,8 @@ class Handle:
 
     def ack(self, zxid: int, now_ms: int) -> None:
         """The learner has everything up to `zxid` on disk."""
-        self.acked_zxid = max(self.acked_zxid, zxid)
+        if zxid > self.acked_zxid:
+            self.acked_zxid = zxid
         while self.unacked and self.unacked[0][0] <= zxid:
             self.unacked_bytes -= self.unacked.popleft()[1]
             self.acks_ms.add(now_ms - self.unacked_since_ms.popleft())

@@ -21,6 +21,8 @@ from zkstore.wire.messages import (
     Ack,
     Enrol,
     EpochAck,
+    Forward,
+    Forwards,
     HandOver,
     Join,
     LinkMessage,
@@ -28,6 +30,8 @@ from zkstore.wire.messages import (
     Pong,
     Position,
     Refusal,
+    Revalidate,
+    SyncRequest,
     UpToDate,
 )
 from zkstore.wire.segment import Segment
@@ -213,6 +217,9 @@ class Leader:
         match message:
             case Ack():
                 return self._acked(handle, message.zxid)
+            case Forward() | Forwards() | Revalidate() | SyncRequest():
+                self.core.effects.append(Relay(handle.link, handle.server_id, message))
+                return None
             case Pong():
                 return self._ponged(handle, message)
             case Join():
@@ -226,8 +233,7 @@ class Leader:
             case NewLeaderAck():
                 return self._epoch_adopted(handle)
             case _:
-                self.core.effects.append(Relay(handle.link, handle.server_id, message))
-                return None
+                return self._misplaced(handle, message)
 
     def _misplaced(self, handle: Handle, message: LinkMessage) -> str:
         reason = f"server {handle.server_id} sent {message!r:.120}, which is unexpected at stage {handle.stage}"

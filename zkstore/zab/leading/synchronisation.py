@@ -155,7 +155,8 @@ class Synchronisation:
         core = self._core
         limit = core.end[0] if core.is_voter(handle.server_id) else core.known_committed
         window = core.settings.window_bytes
-        self._announce(handle)
+        if handle.new_leader is None:
+            self._announce(handle)
         while handle.sent[0] < limit and handle.unacked_bytes < window:
             segments = self._next_segments(handle.sent[0])
             if not segments or (segments[0].prev_zxid, segments[0].prev_crc) != handle.sent:
@@ -164,11 +165,17 @@ class Synchronisation:
                 if segment.last_zxid > limit or handle.unacked_bytes >= window:
                     break
                 self._send(handle, segment)
-        committed = min(core.known_committed, handle.sent[0])
-        if committed > handle.told_committed:
-            handle.told_committed = committed
-            core.send(handle.link, Commit(COMMIT, committed))
+        if self._raise_committed(handle):
+            core.send(handle.link, Commit(COMMIT, handle.told_committed))
         return None
+
+    def _raise_committed(self, handle: Handle) -> bool:
+        """Raise `told_committed` to what is committed of all that was sent. False if it is there already."""
+        committed, sent = self._core.known_committed, handle.sent[0]
+        if handle.told_committed >= committed or handle.told_committed >= sent:
+            return False
+        handle.told_committed = committed if committed < sent else sent
+        return True
 
     def _next_segments(self, zxid: int) -> list[Segment]:
         segment = self._broadcast.after(zxid)
@@ -176,16 +183,18 @@ class Synchronisation:
 
     def _send(self, handle: Handle, segment: Segment) -> None:
         handle.sent = (segment.last_zxid, segment.crc)
-        self.sent_zxid = max(self.sent_zxid, segment.last_zxid)
-        handle.told_committed = max(handle.told_committed, min(self._core.known_committed, segment.last_zxid))
+        if segment.last_zxid > self.sent_zxid:
+            self.sent_zxid = segment.last_zxid
+        self._raise_committed(handle)
         handle.send(segment.last_zxid, len(segment.data), self._core.now_ms)
         claims = handle.claims.pop(segment.last_zxid, ())
         self._core.send(handle.link, Propose(PROPOSE, segment.data, handle.told_committed, claims))
-        self._announce(handle)
+        if handle.new_leader is None:
+            self._announce(handle)
 
     def _announce(self, handle: Handle) -> None:
         """NewLeader stands after everything of the initial history and before anything of this epoch."""
-        if handle.new_leader is None and handle.sent[0] >= self._initial[0]:
+        if handle.sent[0] >= self._initial[0]:
             handle.new_leader = handle.sent
             self._core.send(handle.link, NewLeader(NEW_LEADER, self._epoch, *handle.sent))
 
