@@ -3,7 +3,7 @@
 A plain `pytest` runs before every change, so it has two minutes on two cores. It leaves out the files and folders in
 `THOROUGH`, and the tests that are marked `thorough`. To run these, set `CI=true`, say `-m thorough`, or name them.
 
-`ZKSTORE_COMPILED=false pytest` runs any test without the compiled passes. `--again` takes a table of `AGAIN`.
+`ZKSTORE_COMPILED=false pytest` runs any test without the compiled passes. `--again` selects one of CI's later runs.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, suppress
 from functools import cache, partial
@@ -97,40 +98,42 @@ LONGEST: Final = (
 )
 """The thorough tests of these files take up to minutes each. They run first, so that nothing waits for them."""
 
-AGAIN: Final = {
-    # CI also runs all of a plain `pytest` in this way. These are the thorough tests that put the passes under stress.
-    "without-passes": (
-        # Simulated ensembles.
-        "tools/proofs/test_museum.py",
-        "tools/proofs/test_mutants.py",
-        "tools/proofs/test_simulation.py::test_nothing_is_violated_in_a_few_runs",
-        "tools/proofs/test_simulation.py::test_a_full_disk",
-        "tools/proofs/world/test_serving.py::test_an_ensemble_breaks_no_rule",
-        # Real servers.
-        "interop/test_bad_input.py",
-        "interop/test_broken_invariants.py::test_a_member",
-        "interop/test_crash.py",
-        "interop/test_disk_full.py",
-        "interop/test_kazoo_suite.py::test_what_passes_on_apache_passes_on_zkstore[quick-1]",
-        "interop/test_local_sessions.py",
-        "interop/test_nemesis.py",
-        "interop/test_restarts.py",
-        "tools/test_differential.py::test_apache_zookeeper_and_zkstore_answer_alike",
-    ),
-    # They resolve `localhost`, which leads to ::1 as well on some machines.
-    "other-hosts": (
-        "admin/test_http_port.py",
-        "cli/test_status.py::test_lone_servers",
-        "client/test_hosts.py",
-        "net/peers/test_dials.py",
-        "net/peers/test_vouching.py::test_a_certificate_for_the_host",
-        "net/peers/test_vouching.py::test_who_is_no_member_yet",
-        "net/test_listeners.py",
-        "server/member/test_network_interfaces.py",
-        "server/member/test_observed.py::test_voters_that_came_later",
-    ),
-}
-"""What CI runs a second time, by how that run differs: files, folders, and `FILE::` with how a test's name begins."""
+WITHOUT_REPLICA: Final = (
+    "cli/inspect/test_program.py",
+    "cli/test_old_machines.py",
+    "client/test_threads.py::test_mypy",
+    "exchange/test_backup.py",
+    "inspection/test_verification.py",
+    "net/peers/",
+    "net/test_key_stores.py",
+    "page/test_modules.py",
+    "page/test_scripts.py",
+    "storage/",
+    "test_conftest.py",
+    "test_layers.py",
+    "tools/proofs/exploration/",
+    "tools/proofs/powercut/test_campaign.py",
+    "tools/proofs/powercut/test_mutants.py",
+    "tools/proofs/sweeping/test_trying.py",
+    "tools/test_apaches.py",
+    "tools/test_damage_sweep.py",
+    "tools/test_explore.py",
+)
+"""Only a replica uses the compiled passes, and the thorough tests here make none. They run in Python alone anyway, so
+`--again=without-passes` does not repeat them. A row is a file, a folder, or `FILE::` with how a test's name begins."""
+
+RESOLVE_LOCALHOST: Final = (
+    "admin/test_http_port.py",
+    "cli/test_status.py::test_lone_servers",
+    "client/test_hosts.py",
+    "net/peers/test_dials.py",
+    "net/peers/test_vouching.py::test_a_certificate_for_the_host",
+    "net/peers/test_vouching.py::test_who_is_no_member_yet",
+    "net/test_listeners.py",
+    "server/member/test_network_interfaces.py",
+    "server/member/test_observed.py::test_voters_that_came_later",
+)
+"""What `--again=other-hosts` takes: on some machines, `localhost` leads to ::1 as well."""
 
 if not environment.allows_compiled():
     quick.passes = None
@@ -151,7 +154,9 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--again", choices=list(AGAIN), help="take only the tests that CI runs a second time in this way")
+    ways = ["without-passes", "other-hosts"]
+    parser.addoption("--again", choices=ways, help="take the tests that CI runs a second time in this way")
+    parser.addoption("--until", type=int, help="skip the tests that have not begun by then, in seconds since 1970")
 
 
 def pytest_xdist_auto_num_workers() -> int | None:
@@ -165,10 +170,10 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.option.hypothesis_seed is not None:
         settings.register_profile("seeded", settings.get_profile("steady"), derandomize=False, database=None)
         settings.load_profile("seeded")
-    if again := config.option.again:
-        if again == "without-passes" and environment.allows_compiled():
-            raise pytest.UsageError("--again=without-passes needs ZKSTORE_COMPILED=false")
-        files = dict.fromkeys(row.partition("::")[0] for row in AGAIN[again])
+    if config.option.again == "without-passes" and (environment.allows_compiled() or not IN_CI):
+        raise pytest.UsageError("--again=without-passes needs CI=true and ZKSTORE_COMPILED=false")
+    if config.option.again == "other-hosts":
+        files = dict.fromkeys(row.partition("::")[0] for row in RESOLVE_LOCALHOST)
         config.args = [str(path) for path in paths(tuple(files))]
     # Let Ctrl-C reach the programs that tests start. A shell makes its background jobs ignore it.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -216,14 +221,16 @@ def pytest_make_collect_report(
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
     """Mark the tests of `THOROUGH` before pytest selects by markers; then leave out and order."""
-    if config.option.again:
-        items[:] = [item for item in items if _is_named(item, AGAIN[config.option.again])]
+    if config.option.again == "other-hosts":
+        items[:] = [item for item in items if _is_named(item, RESOLVE_LOCALHOST)]
     named = [Path(argument.partition("::")[0]).resolve() for argument in config.args]
     unnamed = {path for path in paths(THOROUGH) if not any(name.is_relative_to(path) for name in named)}
     files = {path for path in {item.path for item in items} if not unnamed.isdisjoint((path, *path.parents))}
     for item in items:
         if item.path in files and not item.get_closest_marker("long"):
             item.add_marker(pytest.mark.thorough)
+    if config.option.again == "without-passes":
+        items[:] = [item for item in items if not _runs_once(item)]
     yield
     thorough = [item for item in items if item.get_closest_marker("thorough")]
     if _is_plain(config) and 0 < len(thorough) < len(items):  # If you ask for nothing else, you want them.
@@ -236,6 +243,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _is_named(item: pytest.Item, rows: tuple[str, ...]) -> bool:
     return item.nodeid.removeprefix("tests/").startswith(rows)
+
+
+def _runs_once(item: pytest.Item) -> bool:
+    return _is_named(item, WITHOUT_REPLICA) and item.get_closest_marker("thorough") is not None
 
 
 def _remove(items: list[pytest.Item], unwanted: list[pytest.Item]) -> None:
@@ -265,6 +276,13 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    until_s = item.config.option.until
+    if until_s is not None and time.time() > until_s:
+        pytest.skip("the time of --until is over")
+
+
 @pytest.fixture(autouse=True)
 def _process_as_it_was() -> Iterator[None]:
     """A command that runs in this process takes SIGTERM, and logs to the test's stderr, which is closed afterwards."""
@@ -274,6 +292,19 @@ def _process_as_it_was() -> Iterator[None]:
     signal.signal(signal.SIGTERM, on_sigterm)
     root.handlers[:] = handlers
     root.setLevel(level)
+
+
+@pytest.fixture(autouse=True)
+def _no_replica_where_a_test_runs_once(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keeps `WITHOUT_REPLICA` true for the test's own process, and for its forks."""
+
+    def refuse(*_: object, **__: object) -> None:
+        pytest.fail("this test makes a replica, so it has to run both ways: take it out of WITHOUT_REPLICA")
+
+    with pytest.MonkeyPatch.context() as patch:
+        if _runs_once(request.node):
+            patch.setattr("zkstore.replica.state.ReplicaState.__init__", refuse)
+        yield
 
 
 @pytest.fixture

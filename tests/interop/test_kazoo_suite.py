@@ -1,8 +1,8 @@
 """kazoo's own test suite, as its package has it, on servers of ours: what passes on Apache ZooKeeper 3.8 passes here.
 
 It is run on one server and on an ensemble of three. All of it takes minutes each time, and runs by `pytest -m long`.
-CI runs it on three servers, but for what repeats the client's tests with another event loop. Otherwise some of it
-stands for the rest, without the tests that are known not to pass: those mostly wait for something that does not come.
+CI runs it on three servers, but for what repeats the client's tests with another event loop. On one server, and
+outside CI, some of it stands for the rest, without the tests that are known not to pass: those mostly wait in vain.
 """
 
 from __future__ import annotations
@@ -132,10 +132,10 @@ def check_suite(server: str, size: int, home: Path, modules: tuple[str, ...]) ->
 
 
 PARTS = [pytest.param(size, ALL, id=f"all-{size}", marks=pytest.mark.long) for size in EXCEPTIONS]
+PARTS.append(pytest.param(1, QUICK, id="quick-1", marks=pytest.mark.thorough))
 if IN_CI:
     PARTS.append(pytest.param(3, ONCE, id="once-3", marks=pytest.mark.thorough))
 else:
-    PARTS.append(pytest.param(1, QUICK, id="quick-1", marks=pytest.mark.thorough))
     PARTS.append(pytest.param(3, QUICK_OF_ENSEMBLE, id="quick-3", marks=pytest.mark.thorough))
 
 
