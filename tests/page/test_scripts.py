@@ -78,6 +78,24 @@ def test_a_click_counts_though_the_list_is_drawn_anew_meanwhile(page: Page) -> N
     expect(page.get_by_text("row")).to_have_count(1)
 
 
+def test_a_row_stays_under_a_second_press_that_comes_before_the_first_has_been_let_go(page: Page) -> None:
+    """A busy browser delivers input before its timers."""
+    script = f"""async () => {{{web_page.script("list")}
+      const list = new $list.LongList({{ height: 20, row: () => document.createElement("div") }});
+      document.body.append(list.element);
+      list.setCount(1);
+      const row = list.rows.firstChild;
+      const isKeptAfter = async (...events) => {{
+        for (const name of events) row.dispatchEvent(new PointerEvent(name, {{ bubbles: true }}));
+        list.draw();
+        await new Promise((done) => setTimeout(done));
+        return row.isConnected;
+      }};
+      return [await isKeptAfter("pointerdown", "pointerup", "pointerdown"), await isKeptAfter("pointerup")];
+    }}"""
+    assert page.evaluate(script) == [True, False]
+
+
 def test_a_zxid_is_shown_with_its_own_time_not_that_of_the_last_mark_before_it(page: Page) -> None:
     script = f"""async () => {{{web_page.script("timeline")}
       document.body.innerHTML = '<footer id="time"></footer>';

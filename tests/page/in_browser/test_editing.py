@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
-from tests.page.browsers import PageServer, open_page
+from tests.page.browsers import PageServer, open_page, record
 
 pytestmark = pytest.mark.thorough
 
@@ -220,3 +220,22 @@ def test_an_export_is_imported_elsewhere(
     page.get_by_role("dialog").get_by_role("button", name="Import").click()
     expect(page.get_by_role("heading", name="imported")).to_be_visible()
     assert (file.name, json.loads(client.get("/imported/database")[0])) == ("app.jsonl", DATABASE)
+
+
+def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
+    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
+) -> None:
+    page = open_page(browser, f"{server.address}#/tree/app/database")
+    page.get_by_role("button", name="More").click()
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Export").click()
+    download.value.save_as(tmp_path / "same.jsonl")
+    page.get_by_role("button", name="More").click()
+    page.get_by_role("button", name="Import").click()
+    page.locator("input[type=file]").set_input_files(tmp_path / "same.jsonl")
+    page.get_by_role("dialog").get_by_role("button", name="Import").click()
+    expect(page.locator("dialog")).to_have_count(0)
+    expect(page.locator(".note")).to_have_count(0)  # By then the page no longer expects to hear of its own write.
+    notes = record(page, ".note")
+    client.set("/app/database", b"theirs")
+    assert [note["text"] for note in notes()] == ["database has changed"]

@@ -25,7 +25,8 @@ export class LongList {
     this.makeRow = row;
     this.seen = seen;
     this.rows = h("div", { class: "rows", onpointerdown: () => this.hold() });
-    this.isHeld = this.isLate = false;
+    this.presses = 0;
+    this.isLate = false;
     /** @type {HTMLElement} */
     this.element = h("div", { class: "long-list", tabindex: "0", ...props, onscroll: () => this.scroll() }, this.rows);
     new ResizeObserver(() => this.learn()).observe(this.element);
@@ -48,12 +49,12 @@ export class LongList {
 
   /** A row that is made anew while the user presses the button on it would hear of no click. */
   hold() {
-    this.isHeld = true;
+    this.presses++; // The second of a double click may begin before the timer has ended the first.
     const ended = new AbortController();
     const letGo = () => {
       ended.abort();
       setTimeout(() => {
-        this.isHeld = false;
+        this.presses--;
         if (this.isLate) this.draw();
       });
     };
@@ -68,8 +69,8 @@ export class LongList {
   }
 
   draw() {
-    this.isLate = this.isHeld;
-    if (this.isHeld) return;
+    this.isLate = this.presses > 0;
+    if (this.isLate) return;
     const first = Math.max(0, Math.floor(this.scrolled / this.height) - 4);
     const last = Math.min(this.count, first + Math.ceil((this.room || screen.height) / this.height) + 8);
     this.rows.style.paddingTop = `${first * this.height}px`;

@@ -5,7 +5,7 @@ import { button, fill, h } from "./dom.js";
 import { difference, withOldEnds } from "./difference.js";
 import { comparable, flaw, hasByteOrderMark, oneLine, pretty, recognise, text } from "./formats.js";
 import { hold } from "./live.js";
-import { go, showAnew } from "./place.js";
+import { go, here, showAnew } from "./place.js";
 import { counted, join, nameOf, number, parentOf, size } from "./words.js";
 
 /** @typedef {{path: string, data: string, size: number, is_whole: boolean, kind: string, ttl_ms?: number, session?: string, watched_by?: {count: number, first: string},
@@ -219,7 +219,8 @@ export function bringIn(path) {
       const done = await ownWrite(deliver("import", { path: target.value }, chosen));
       note(`Imported with ${counted(done.count, "write")}`);
       for (const warning of done.warnings ?? []) note(warning, true);
-      go({ view: "tree", path: target.value });
+      if (target.value === here().path) showAnew(); // If its data stays, the server reports nothing.
+      else go({ view: "tree", path: target.value });
     },
   });
 }
