@@ -284,6 +284,21 @@ def test_a_capture_hands_out_znodes_in_the_order_in_which_they_were_changed(tree
     assert None not in dict(taken).values()
 
 
+def test_a_capture_holds_a_record_only_until_it_is_taken(tree: Tree) -> None:
+    grow(tree, created(b"/a"))
+    record = tree.records[b"/a"]
+    capture = tree.begin_capture()
+    grow(tree, deleted(b"/a"))
+    assert (b"/a", record) in capture.take(100)
+    assert record not in capture.paths.values()
+
+
+def test_discarded_znodes_are_not_kept_for_a_checkpoint(tree: Tree) -> None:
+    grow(tree, created(b"/a"))
+    tree.discard_znodes()
+    assert (list(tree.records), tree.children, tree.dirty_count) == ([b"/", b"/zookeeper/config"], {}, 0)
+
+
 def test_what_an_abandoned_capture_had_is_in_the_next_one(tree: Tree) -> None:
     tree.begin_capture().take(100)
     tree.end_capture()
@@ -291,7 +306,7 @@ def test_what_an_abandoned_capture_had_is_in_the_next_one(tree: Tree) -> None:
     tree.begin_capture().take(1)
     grow(tree, created(b"/b"))
     tree.abandon_capture()
-    assert set(dict(tree.begin_capture().take(100))) == {b"/", b"/a", b"/b"}
+    assert dict(tree.begin_capture().take(100)) == {path: tree.records[path] for path in (b"/", b"/a", b"/b")}
 
 
 def test_only_one_capture_at_a_time_and_only_between_segments(tree: Tree) -> None:

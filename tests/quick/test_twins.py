@@ -30,7 +30,7 @@ EXCUSES: Excuses = {
     # The same bytes go out, however they are cut into pieces.
     "Conversation.out": b"".join,
     # Python counts a run of children in their parent at its end. A checkpoint takes the paths in any order.
-    "Tree._dirty": sorted,
+    "Tree._dirty": lambda records: sorted(records.items()),
     # Equal latencies are counted in runs, which end at other places.
     "Summary._new": lambda counts: sorted(counts.items()),
 }

@@ -20,7 +20,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import hex_text, pack_int32
 from zkstore.model.late_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG, ROOT, parent_of
-from zkstore.model.quota_paths import QUOTA_ROOT
+from zkstore.model.quota_paths import QUOTA_ROOT, is_zookeepers
 from zkstore.model.stat import STAT, STAT_BYTES
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import (
@@ -42,7 +42,6 @@ from zkstore.model.txns import (
     Txn,
 )
 
-_QUOTA_HEAD: Final = slice(len(QUOTA_ROOT))  # `startswith` costs twice as much in Python 3.11
 _STAT_OF_CREATE: Final = Struct(">qqqq12xqi4xq")
 
 # A Stat by what a set changes: mzxid, mtime, version and data length; what it keeps stays bytes.
@@ -74,16 +73,17 @@ def create(tree: Tree, zxid: int, txn: CreateFields) -> bytes:
     return record
 
 
-def is_plain(tree: Tree, txn: CreateFields) -> bool:
-    """Whether a create may go by `Siblings`: the new znode has no owner, has the open ACL, and no quota counts it."""
-    return txn[6] is None and not txn[7] and not tree.quotas and txn[4][_QUOTA_HEAD] != QUOTA_ROOT
+def siblings_under(tree: Tree, parent: bytes) -> Siblings | None:
+    """The quick way to create children of this parent; None if a quota may count them, or they may set one."""
+    return None if tree.quotas or is_zookeepers(parent) else Siblings(tree, parent)
 
 
 class Siblings:
-    """Plain znodes that are created one after the other under one parent, which counts them once, by `finish`.
+    """Znodes that are created one after the other under one parent, which counts them once, by `finish`.
 
-    Three fifths of the cost of `create` for each, and the parent's data, which may be long, is copied once. Until
-    `finish` the parent's record is out of date: nothing else may be applied, and no read answered.
+    They have the open ACL and no owner. Each takes three fifths of the time of `create`, and the parent's data, which
+    may be long, is copied once. Until `finish` the parent's record is out of date: nothing else may be applied, and no
+    read answered.
 
     Attributes:
         zxid: of the last one.
@@ -101,14 +101,14 @@ class Siblings:
 
     def create(self, zxid: int, txn: CreateFields) -> bytes:
         """Create one more child of this parent, and return its record."""
-        _, _, _, time_ms, path, data, _, _ = txn
-        length = -1 if data is None else len(data)
-        stat = _STAT_OF_CREATE.pack(zxid, zxid, time_ms, time_ms, 0, length if data else 0, zxid)
-        record = pack_int32(length) + data + stat if data else pack_int32(length) + stat
+        time_ms, path, data = txn[3], txn[4], txn[5]
+        length = 0 if data is None else len(data)
+        stat = _STAT_OF_CREATE.pack(zxid, zxid, time_ms, time_ms, 0, length, zxid)
+        record = pack_int32(-1) + stat if data is None else pack_int32(length) + data + stat
         self._touched.setdefault(path, None)
         self._records[path] = record
         self._paths[path] = None
-        self._size_bytes += len(path) + length if data else len(path)
+        self._size_bytes += len(path) + length
         self._count += 1
         self.zxid = zxid
         return record
@@ -216,15 +216,16 @@ def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
     tree.late_counts.keep()
     siblings: Siblings | None = None  # created last, and not counted by their parent yet
     for zxid, txn in enumerate(txns, first_zxid):
-        if type(txn) is CreateTxn and txn[0] == CREATE and is_plain(tree, txn):
+        if type(txn) is CreateTxn and txn[0] == CREATE and txn[6] is None and not txn[7]:
             parent = parent_of(txn[4])
             if siblings is None or parent != siblings.parent:
                 if siblings is not None:
                     siblings.finish()
-                siblings = Siblings(tree, parent)
-            siblings.create(zxid, txn)
-            tree.zxid = zxid
-            continue
+                siblings = siblings_under(tree, parent)
+            if siblings is not None:
+                siblings.create(zxid, txn)
+                tree.zxid = zxid
+                continue
         if siblings is not None:
             siblings.finish()
             siblings = None

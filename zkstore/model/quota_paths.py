@@ -39,4 +39,9 @@ def is_beyond_undo(path: bytes, *, is_there_still: bool) -> bool:
     What these count comes and goes with them; between, the servers keep it right."""
     if path.startswith(QUOTA_ROOT + ROOT):
         return is_there_still and path.endswith(STATS_NAME)
+    return is_zookeepers(path)
+
+
+def is_zookeepers(path: bytes) -> bool:
+    """Whether a znode is /zookeeper, or lies below it."""
     return path == _ZOOKEEPERS or path.startswith(_ZOOKEEPERS + ROOT)

@@ -5,13 +5,12 @@ can rebuild. Only `model.apply` changes a tree, through the few verbs below, and
 segment. What has changed since then is in `touched`, with what was there before, which serves two ends:
 
 - the digest of the whole tree is kept by difference: its cost is the number of changed znodes;
-- a *capture* (`capture`), the exact content of the tree at one zxid for a checkpoint, is taken in slices
-  while the tree moves on.
+- a checkpoint writes only these znodes. It takes them from a `capture`, in slices, while the tree moves on.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple, TypeAlias
@@ -24,6 +23,7 @@ from zkstore.model import slices as slices_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
 from zkstore.model.late_counts import LateCounts
+from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
 from zkstore.model.sessions import session_digest as session_digest
@@ -125,7 +125,7 @@ class Tree:
         self.data_bytes = 0
         self.touched: dict[bytes, bytes | None] = {}
         self.late_counts = LateCounts()
-        self._dirty: dict[bytes, None] = {}
+        self._dirty: dict[bytes, bytes | None] = {}  # what the next checkpoint has to write, with the records
         self._capture: Capture | None = None
 
     @classmethod
@@ -334,10 +334,19 @@ class Tree:
             return
         self.digest = self.digest + difference + sum_up(touched, self.records) & DIGEST_MASK
         touched |= counted
-        if self._capture is not None:
-            self._capture.save(touched)
-        self._dirty |= dict.fromkeys(touched)
+        self._note_dirty(touched)
         self.touched = {}
+
+    def _note_dirty(self, paths: Collection[bytes]) -> None:
+        self._dirty.update(zip(paths, map(self.records.get, paths), strict=True))
+
+    def discard_znodes(self) -> None:
+        """Let go of the znodes of a tree that is about to be replaced. Its ACLs and members stay known."""
+        records = self.records
+        self.records = {path: records[path] for path in (ROOT, CONFIG) if path in records}
+        records.clear()
+        self.children.clear()
+        self._dirty.clear()
 
     # --- capturing for a checkpoint ---------------------------------------------------------------
 
@@ -352,10 +361,10 @@ class Tree:
         assert not self.touched, "a capture begins between segments"
         self._capture = Capture(
             self._dirty,
-            self.records,
             zxid=self.zxid,
             digest=self.digest,
             sessions=dict(self.sessions),
+            znodes=len(self.records),
             data_bytes=self.data_bytes,
             ephemerals=sum(map(len, self.ephemerals.values())),
         )
@@ -369,7 +378,7 @@ class Tree:
     def abandon_capture(self) -> None:
         """What was captured did not reach the disk; the next capture has it too."""
         assert self._capture is not None, "there is no capture to abandon"
-        self._dirty.update(self._capture.paths)
+        self._note_dirty(self._capture.paths)
         self._capture = None
 
     # --- indexes ----------------------------------------------------------------------------------

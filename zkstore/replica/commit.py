@@ -92,12 +92,15 @@ class Commits:
                     outstanding.retire(path, zxid)
                 if path in watched or watched_below:
                     self._tell_changed(path, zxid)
-            elif kind == CREATE and apply.is_plain(tree, txn):
+            elif kind == CREATE and txn[6] is None and not txn[7]:  # with the open ACL, and no owner
                 path = txn[4]
                 parent = path.rpartition(b"/")[0] or ROOT
                 if siblings is None or parent != siblings.parent:
                     self._finish(siblings)
-                    siblings = Siblings(tree, parent)
+                    siblings = apply.siblings_under(tree, parent)
+                    if siblings is None:
+                        self.commit(proposal, zxid)
+                        continue
                 record = siblings.create(zxid, txn)
                 prospect = prospects.get(path)
                 if prospect is not None and prospect[0] == zxid:

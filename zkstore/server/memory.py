@@ -22,7 +22,6 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.errors import StorageError
-from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.tree import Tree
 
 _PROCESS: Final = Path("/proc/self")
@@ -140,11 +139,8 @@ def growth_bytes(tree: Tree) -> int:
 
 
 def empty(tree: Tree) -> None:
-    """Free the znodes of a tree that serves nobody and is about to be replaced. Its ACLs and members stay known."""
-    records = tree.records
-    tree.records = {path: records[path] for path in (ROOT, CONFIG) if path in records}
-    records.clear()
-    tree.children.clear()
+    """Free the znodes of a tree that serves nobody and is about to be replaced."""
+    tree.discard_znodes()
     give_back()
 
 
