@@ -29,6 +29,7 @@ from tools.report import Goal, LoadRow, Sense, ValueRow
 
 SNAP_COUNT_OFTEN = 20_000
 SNAP_COUNT_NEVER = 10_000_000
+CHECKPOINT_BEGINS_S = 0.5
 WATCHED_NODES = 100_000
 WATCHERS = 100
 FANOUTS = (1000, 5000)
@@ -219,14 +220,16 @@ def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> 
     written = [nodes.path(number * 7919 % nodes.count) for number in range(RECOVERY_TXNS)]
     for index, contestant in in_turns(plan.contenders(), plan.rounds):
         progress(f"{contestant.name}: recovery after kill -9")
-        # It starts from a new checkpoint: the one here writes that when it stops, the other one when it starts.
         with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
             server.wait_until_answers()
             with load.caller(server.address) as client:
                 client.set_all(iter(written), b"z" * SIZE)
             server.kill()
-        with RunningServer(contestant, homes[index]) as server:
+        with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
             values_of(row, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
+            # It writes a checkpoint now. A stop would give that up, and leave these txns to the next round.
+            time.sleep(CHECKPOINT_BEGINS_S)
+            server.wait_until_idle()
     return [row]
 
 

@@ -101,13 +101,6 @@ class TreePage(NamedTuple):
     content: bytes
 
 
-class Large(NamedTuple):
-    """A value that has pages of its own."""
-
-    value: bytes
-    pages: int
-
-
 class PageFile:
     """A `data.mdb`, open for reading.
 
@@ -244,7 +237,7 @@ class PageFile:
         stop: int | None = None,
         *,
         flags_known: int = 0,
-        large: Callable[[int, int], Large] | None = None,
+        large: Callable[[int, int], tuple[bytes, int]] | None = None,
         large_bytes_max: int = SLICE_BYTES,
     ) -> Columns:
         """A leaf's keys and their values from the `first` on, fewer where large values come to `large_bytes_max`.
@@ -265,7 +258,7 @@ class PageFile:
             if not flags & ~flags_known and at + length <= end:
                 values.append(content[at : at + length])
             elif flags == _BIG and at + _NUMBER.size <= end:
-                values.append(read(_NUMBER.unpack_from(content, at)[0], length).value)
+                values.append(read(_NUMBER.unpack_from(content, at)[0], length)[0])
                 large_bytes += length
             else:
                 raise self.page_damage(page.number, "a value reaches outside")
@@ -274,15 +267,15 @@ class PageFile:
                 break
         return keys, values
 
-    def large(self, first: int, length: int) -> Large:
-        """The value that begins in page `first`."""
+    def large(self, first: int, length: int) -> tuple[bytes, int]:
+        """The value that begins in page `first`, and how many pages it has for itself."""
         content = self.read(first, _HEADER_BYTES + length)
         number, _, flags, count = _OVERFLOW_PAGE.unpack_from(content)
         if number != first or flags & _KINDS != _OVERFLOW:
             raise self.page_damage(first, f"it says that it is page {number} with flags {flags:#x}")
         if length + _HEADER_BYTES > count * self.page_bytes:
             raise self.page_damage(first, f"it says that {count} pages hold {length} bytes")
-        return Large(content[_HEADER_BYTES:], count)
+        return content[_HEADER_BYTES:], count
 
     def read(self, number: int, length: int) -> bytes:
         """So many bytes from the beginning of a page."""

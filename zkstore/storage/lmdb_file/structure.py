@@ -25,7 +25,6 @@ from zkstore.storage.lmdb_file.page_file import (
     NAMED,
     NO_PAGE,
     ROOT_BYTES,
-    Large,
     Meta,
     PageFile,
     Root,
@@ -193,13 +192,13 @@ class Structure:
             raise self._file.page_damage(number, "it stands at a level where it cannot be")
         return page
 
-    def _large(self, first: int, length: int) -> Large:
+    def _large(self, first: int, length: int) -> tuple[bytes, int]:
         """One large value, and a look at the pages that it has for itself."""
-        value = self._file.large(first, length)
-        self._use_run(first, value.pages, "a large value")
-        self._counts[2] += value.pages
+        value, pages = self._file.large(first, length)
+        self._use_run(first, pages, "a large value")
+        self._counts[2] += pages
         # One run of leaves can refer to most of a log, and the process would keep that memory after its start.
-        return value if self._keeps_large else Large(b"", value.pages)
+        return value if self._keeps_large else b"", pages
 
     def _free_pages(self, value: bytes) -> list[int]:
         """The numbers in one list of free pages."""
@@ -239,10 +238,8 @@ class Structure:
     def _use_run(self, first: int, count: int, what: str) -> None:
         """Neighbours are looked at together; where anything is wrong, one by one, to know which it is."""
         end = first + count
-        is_within = (
-            first >= _METAS and end <= min(self._pages, len(self._used)) and end * self._page_bytes <= self._size
-        )
-        if is_within and self._used.count(0, first, end) == count:
+        is_in_file = first >= _METAS and end * self._page_bytes <= self._size
+        if count > 1 and is_in_file and self._used.count(0, first, end) == count:
             self._used[first:end] = b"\1" * count
         else:
             for page in range(first, end):
