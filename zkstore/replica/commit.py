@@ -76,6 +76,8 @@ class Commits:
         now_ms = replica.now_ms
         siblings: Siblings | None = None  # created last, and not counted by their parent yet
         count = latency_ms = 0  # answers that took equally long, and are not counted yet
+        started_ms = now_ms
+        last: Conversation | None = None  # the client that got the newest of these
         for zxid, proposal in enumerate(proposals, first_zxid):
             txn: Any = proposal.txn  # what it is, its kind tells
             kind = txn[0]
@@ -121,15 +123,20 @@ class Commits:
             waiting = asker.waiting
             first = waiting.popleft()
             assert first is proposal, f"{asker!r} expected an answer to {first}, not to {proposal}"
-            if now_ms - proposal.started_ms != latency_ms:
+            if proposal.started_ms != started_ms:
                 if count:
                     replica.figures.note_updates(count, latency_ms)
-                count, latency_ms = 0, now_ms - proposal.started_ms
+                started_ms = proposal.started_ms
+                count, latency_ms, last = 0, now_ms - started_ms, None
+            if asker is not last:
+                last = asker
+                asker.last_response_ms = now_ms
+                asker.last_latency_ms = latency_ms
+                if latency_ms > asker.latency_max_ms:
+                    asker.latency_max_ms = latency_ms
             count += 1
-            asker.last_zxid, asker.last_response_ms, asker.last_latency_ms = zxid, now_ms, latency_ms
+            asker.last_zxid = zxid
             asker.latency_total_ms += latency_ms
-            if latency_ms > asker.latency_max_ms:
-                asker.latency_max_ms = latency_ms
             out = asker.out
             if not out:
                 replica.ready[asker] = None

@@ -173,6 +173,8 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if opcode == _SET_DATA:
             sets += 1
             waiting.append(role.propose_set(conversation, xid, data, start, stop))
+            if sets > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
+                continue  # It adds no answer and no read to those that were looked at below, after the first set.
         elif opcode in PLAIN_CREATES:
             replica.figures.operations[opcode] += 1
             waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop))
