@@ -19,7 +19,7 @@ from tests.quick.play import Frames, Play
 from tests.trials import trials
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.paths import ROOT
-from zkstore.model.tree import digest_change
+from zkstore.model.tree import sum_up
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
@@ -53,10 +53,12 @@ def test_all_other_txns_are_left_to_msgpack(passes: Passes) -> None:
 @given(
     st.dictionaries(st.binary(max_size=1), st.none() | st.binary()), st.dictionaries(st.binary(max_size=1), st.binary())
 )
-def test_the_digest_changes_as_in_python(
+def test_a_segment_is_summed_up_as_in_python(
     passes: Passes, touched: dict[bytes, bytes | None], records: dict[bytes, bytes]
 ) -> None:
-    assert passes.digest_change(touched, records) == digest_change(touched, records)
+    ours, theirs = {b"": b"earlier"}, {b"": b"earlier"}
+    assert passes.sum_up(touched, records, ours) == sum_up(touched, records, theirs)
+    assert list(ours.items()) == list(theirs.items())
 
 
 # --- misuse ---------------------------------------------------------------------------------------
@@ -88,7 +90,7 @@ def test_a_wrong_argument_raises(passes: Passes) -> None:
         "serve_all": (replica, [(conversation, plain_requests() + b"\0")], print),
         "commit_all": (replica, replica._commits, [Proposal(UNKNOWN_TXN, None, 0, 0, 0)], 100),
         "take_forwards": (replica, play.leading, 1, 2, ((0,) * 8,), max),
-        "digest_change": ({b"/": b""}, {}),
+        "sum_up": ({b"/": b""}, {}, {}),
         "receive_all": ([(1, 1)], {None: None}),
         "send_all": ([conversation], {None: None}),
     }
@@ -143,7 +145,7 @@ def test_a_pass_raises_before_anything_is_bound(passes: Passes) -> None:
     program = (
         "import importlib.util, sys\n"
         "passes = importlib.util.module_from_spec(importlib.util.spec_from_file_location('_passes', sys.argv[1]))\n"
-        "for call in 'digest_change({b\"/\": None}, {})', 'receive_all([], {})', 'serve_all(1, [(1, 1)], print)':\n"
+        "for call in 'sum_up({b\"/\": None}, {}, {})', 'receive_all([], {})', 'serve_all(1, [(1, 1)], print)':\n"
         "    try: eval('passes.' + call)\n"
         "    except TypeError: print('raised')\n"
     )

@@ -7,7 +7,7 @@ import pytest
 from zkstore.model import apply
 from zkstore.model.record import CONTAINER_OWNER, ttl_owner
 from zkstore.model.tree import Tree
-from zkstore.model.txns import CREATE, CreateTxn
+from zkstore.model.txns import CREATE, SET_DATA, CreateTxn, SetDataTxn
 from zkstore.replica.outstanding import Outstanding, Prospect
 
 SESSION = 0x1234
@@ -96,25 +96,30 @@ def test_a_sessions_ephemerals_are_those_of_the_tree_and_those_under_way(tree: T
     assert outstanding.ephemerals(99) == []
 
 
-def test_of_a_znode_that_is_only_set_the_version_alone_is_kept(outstanding: Outstanding) -> None:
+def set_to(version: int) -> SetDataTxn:
+    return SetDataTxn(SET_DATA, SESSION, 1, 0, b"/zookeeper", b"", version)
+
+
+def test_of_a_znode_that_is_only_set_the_last_set_is_kept(outstanding: Outstanding) -> None:
     before = outstanding.look(b"/zookeeper")
     assert before is not None
-    outstanding.versions[b"/zookeeper"] = (7, 1)
-    assert outstanding.look(b"/zookeeper") == before._replace(zxid=7, version=1)
+    earlier, last = set_to(1), set_to(2)
+    outstanding.sets[b"/zookeeper"] = last
+    assert outstanding.look(b"/zookeeper") == before._replace(version=2)
     assert len(outstanding) == 1
-    outstanding.retire(b"/zookeeper", 6)
-    assert outstanding.look(b"/zookeeper") == before._replace(zxid=7, version=1)
-    outstanding.retire(b"/zookeeper", 7)
+    outstanding.retire_set(earlier, 6)
+    assert outstanding.look(b"/zookeeper") == before._replace(version=2)
+    outstanding.retire_set(last, 7)
     assert outstanding.look(b"/zookeeper") == before
     assert len(outstanding) == 0
 
 
-def test_a_prospect_takes_the_place_of_a_version_until_it_is_taken_back(outstanding: Outstanding) -> None:
-    outstanding.versions[b"/zookeeper"] = (7, 1)
+def test_a_prospect_takes_the_place_of_a_set_until_it_is_taken_back(outstanding: Outstanding) -> None:
+    outstanding.sets[b"/zookeeper"] = set_to(1)
     outstanding.begin()
     outstanding.expect(b"/zookeeper", prospect(8, exists=False))
     assert outstanding.look(b"/zookeeper") is None
-    assert not outstanding.versions
+    assert not outstanding.sets
     outstanding.take_back()
-    assert outstanding.versions == {b"/zookeeper": (7, 1)}
+    assert outstanding.sets == {b"/zookeeper": set_to(1)}
     assert not outstanding.prospects

@@ -21,6 +21,7 @@ from zkstore.model.integers import hex_text, pack_int32
 from zkstore.model.late_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT, is_zookeepers
+from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.stat import STAT, STAT_BYTES
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import (
@@ -143,10 +144,9 @@ def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
     after = pack_int32(-1) + stat if data is None else pack_int32(length) + data + stat
     if is_special:
         after += before[end:]
-    if path not in tree.touched:
-        tree.touched[path] = before
+    tree.touched.setdefault(path, before)
     tree.records[path] = after
-    if grown_bytes := length - end + records_.IMAGE_OVERHEAD:
+    if grown_bytes := length - end + IMAGE_OVERHEAD:
         tree.data_bytes += grown_bytes
     if tree.quotas:
         quotas.resized(tree, path, grown_bytes)

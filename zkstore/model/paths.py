@@ -22,6 +22,9 @@ CONFIG: Final = b"/zookeeper/config"
 SEQUENTIAL: Final = b"%b%010d"
 """The path of a sequential znode: what was asked for, and its parent's counter of creations."""
 
+PLAIN_CHARACTERS: Final = b"0123456789-_:abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+"""Every name that is made of these is legal, and most names are. About the others, `check` must tell."""
+
 PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 
@@ -30,11 +33,6 @@ _NUMBERED: Final = re.compile(rb"(?<![0-9])[0-9]{10}\Z")
 # One element after another, none empty, none `.` or `..`. Each is possessive, so that a refusal costs one pass, too.
 # All together are not: Python matches possessive groups wrongly until 3.11.5.
 _LEGAL_ASCII: Final = re.compile(rb"(?:/(?!\.\.?(?:/|\Z))[ -.0-~]++)+|/")
-
-plain_name: Final = re.compile(rb"[-0-9A-Za-z_:]++").fullmatch
-"""plain_name(path, at): whether what stands from `at` on is the name of a znode, without a character that only some
-may have. A quick yes for nearly all names; None means that `check` must tell. Every create calls it, so it is the
-library's own function without a wrapper."""
 
 # The same over characters. Strict UTF-8 decoding has refused lone surrogates before this looks at them.
 _LEGAL_TEXT: Final = re.compile(

@@ -54,16 +54,16 @@ class Sums(NamedTuple):
     data_bytes: int
 
 
-DigestChange: TypeAlias = "Callable[[dict[bytes, bytes | None], dict[bytes, bytes]], int]"
+SumUp: TypeAlias = "Callable[[dict[bytes, bytes | None], dict[bytes, bytes], dict[bytes, bytes | None]], int]"
 
 
-def digest_change(touched: dict[bytes, bytes | None], records: dict[bytes, bytes]) -> int:
-    """What the digest gains where the `touched` znodes, given with their earlier records, are now as in `records`."""
+def sum_up(touched: dict[bytes, bytes | None], records: dict[bytes, bytes], dirty: dict[bytes, bytes | None]) -> int:
+    """Put the present records of the `touched` znodes into `dirty`, and return what they change in the digest."""
     get, crc = records.get, crc32
     change = 0
     for path, before in touched.items():
         path_crc = crc(path)
-        after = get(path)
+        after = dirty[path] = get(path)
         if after is not None:
             change += crc(after, path_crc)
         if before is not None:
@@ -326,15 +326,15 @@ class Tree:
         if self.late_counts.owed:
             self.late_counts.settle(self.records, self.touched)
 
-    def seal(self, sum_up: DigestChange = digest_change) -> None:
+    def seal(self, sum_up: SumUp = sum_up) -> None:
         """A segment has been applied: bring the digest up to date and note what a checkpoint has to write."""
         touched = self.touched
         counted, difference = self.late_counts.end(self.records, touched)
         if not touched and not counted:
             return
-        self.digest = self.digest + difference + sum_up(touched, self.records) & DIGEST_MASK
-        touched |= counted
-        self._note_dirty(touched)
+        self.digest = self.digest + difference + sum_up(touched, self.records, self._dirty) & DIGEST_MASK
+        if counted:
+            self._note_dirty(counted)
         self.touched = {}
 
     def _note_dirty(self, paths: Collection[bytes]) -> None:

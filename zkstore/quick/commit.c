@@ -2,7 +2,7 @@
  * of the tree's digest. Where a function returns NULL, nothing has happened, and Python takes the txn. */
 #include "objects.h"
 
-enum { KIND, TIME_MS = 3, PATH, DATA, NEW_VERSION, ACL = 6, OWNER }; /* of a SetDataTxn or a CreateTxn */
+enum { KIND, TIME_MS = 3, PATH, DATA, ACL, OWNER }; /* of a SetDataTxn or a CreateTxn */
 
 /* A record with this data and room for a Stat, which `tail` follows. */
 static PyObject *new_record(Span data, Span tail, char **stat) {
@@ -23,10 +23,9 @@ static void put(PyObject *tree, PyObject *path, PyObject *before, PyObject *afte
 
 /* `Outstanding.retire` */
 static void retire(PyObject *replica, PyObject *path, PyObject *zxid) {
-    PyObject *outstanding = GET(replica, Replica, outstanding), *expected = GET(outstanding, Outstanding, versions);
-    PyObject *last = find(expected, path);
-    if (!last) last = find(expected = GET(outstanding, Outstanding, prospects), path);
-    if (last && number(field(last, 0)) == number(zxid)) PyDict_DelItem(expected, path);
+    PyObject *prospects = GET(GET(replica, Replica, outstanding), Outstanding, prospects);
+    PyObject *last = find(prospects, path);
+    if (last && number(field(last, 0)) == number(zxid)) PyDict_DelItem(prospects, path);
 }
 
 /* A record that is up to date, as only long ones may not be (`model.late_counts`). */
@@ -53,7 +52,9 @@ static PyObject *apply_set(PyObject *replica, PyObject *commits, PyObject *txn, 
     write32(stat + VERSION, number(field(txn, NEW_VERSION))), write32(stat + DATA_LENGTH, data.size);
     ADD(tree, Tree, data_bytes, data.size - (old_stat - 4));
     put(tree, path, before, after);
-    retire(replica, path, zxid);
+    PyObject *sets = GET(GET(replica, Replica, outstanding), Outstanding, sets);
+    if (find(sets, path) == txn) PyDict_DelItem(sets, path);
+    else retire(replica, path, zxid);
     if (may_be_watched(replica, path)) CALL_METHOD(_tell_changed, commits, path, zxid);
     return after;
 }
@@ -200,15 +201,16 @@ static int64_t share(PyObject *record, PyObject *path_crc) {
     return number(crc);
 }
 
-/* digest_change(touched, records) -> int, as `tree.digest_change` */
-PASS(digest_change) {
-    TAKES(2);
+/* sum_up(touched, records, dirty) -> int, as `tree.sum_up` */
+PASS(sum_up) {
+    TAKES(3);
     if (!PyDict_Check(arguments[0])) return unexpected(arguments[0], "dict");
     PyObject *path, *before;
     int64_t change = 0;
     for (Py_ssize_t at = 0; !PyErr_Occurred() && PyDict_Next(arguments[0], &at, &path, &before);) {
-        OWNED PyObject *path_crc = ASK(py.crc32, path);
-        change += share(find(arguments[1], path), path_crc) - share(before, path_crc);
+        OWNED PyObject *path_crc = ASK(py.crc32, path), *after = ref(find(arguments[1], path));
+        change += share(after, path_crc) - share(before, path_crc);
+        store(arguments[2], path, after ? after : Py_None);
     }
     return RESULT(integer(change));
 }

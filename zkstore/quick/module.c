@@ -41,7 +41,7 @@ static PyObject *bind_names(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(pos
 static PyMethodDef functions[] = {
     {"bind", (PyCFunction)(void (*)(void))bind_names, METH_VARARGS | METH_KEYWORDS, NULL},
     FUNCTION(receive_all), FUNCTION(serve_all), FUNCTION(take_forwards), FUNCTION(pack_txns),
-    FUNCTION(commit_all), FUNCTION(digest_change), FUNCTION(send_all),
+    FUNCTION(commit_all), FUNCTION(sum_up), FUNCTION(send_all),
     {NULL, NULL, 0, NULL},
 };
 

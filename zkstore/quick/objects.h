@@ -35,7 +35,7 @@
     X(Figures, operations) X(Figures, received) X(LateCounts, owed) \
     X(Leading, _has_remote) X(Leading, _open) X(Leading, origins) X(Leading, owners) X(Leading, proposed_zxid) \
     X(Learning, _forwarded) X(Learning, _ticket) X(Learning, _touched) X(Learning, _unsent) \
-    X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, prospects) X(Outstanding, versions) \
+    X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, prospects) X(Outstanding, sets) \
     X(Proposal, conversation) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
     X(Remote, identities) X(Remote, is_local) X(Remote, link) X(Remote, server_id) X(Remote, session_id) \
@@ -58,7 +58,7 @@ extern struct Methods { METHODS(AS_OBJECT) } methods;
 
 /* Numbers that the protocol and the log have fixed for ever. */
 enum { OP_CREATE = 1, OP_GET_DATA = 4, OP_SET_DATA = 5, OP_CREATE2 = 15 };
-enum { TXN_CREATE = 3, TXN_SET_DATA = 5 };
+enum { TXN_CREATE = 3, TXN_SET_DATA = 5, NEW_VERSION = 6 }; /* two kinds of txns, and a field of the second */
 enum { REPLY_BYTES = 20, STAT_BYTES = 68 };
 enum { CZXID, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, CVERSION = 36 }; /* where they are in a Stat */
 enum { DATA_LENGTH = 52, CHILDREN = 56, PZXID = 60 };
@@ -213,7 +213,7 @@ static inline PyObject *call(PyObject *function, PyObject *method, PyObject **ar
 
 PASS(receive_all); PASS(send_all);                          /* sockets.c */
 PASS(serve_all); PASS(take_forwards);                       /* requests.c */
-PASS(commit_all); PASS(digest_change);                      /* commit.c */
+PASS(commit_all); PASS(sum_up);                             /* commit.c */
 PASS(pack_txns);                                            /* segment.c */
 
 /* One answer without an error: its header, and a body of two parts. */

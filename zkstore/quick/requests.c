@@ -38,26 +38,32 @@ static PyObject *new_proposal(PyObject *replica, const Request *request, PyObjec
 /* What a set and a create begin with, and the `rest` of the body. */
 typedef struct { Span name, value, rest; } Write;
 
+/* The version of a znode with the open ACL that nothing is under way for; else -1. */
+static int64_t plain_version(PyObject *tree, PyObject *outstanding, PyObject *path) {
+    PyObject *record = find(GET(tree, Tree, records), path);
+    if (!record || !stat_at(span(record)) || same(span(path), span(py.CONFIG))) return -1;
+    if (find(GET(tree, Tree, special), path) || find(GET(outstanding, Outstanding, prospects), path)) return -1;
+    return read32(span(record).at + stat_at(span(record)) + VERSION);
+}
+
 /* The txn of a set of a znode with the open ACL, which only sets are under way for. */
-static PyObject *prepare_set(PyObject *replica, const Request *request, Write write, PyObject *zxid) {
+static PyObject *prepare_set(PyObject *replica, const Request *request, Write write) {
     Span name = write.name, value = write.value, rest = write.rest;
     PyObject *tree = GET(replica, Replica, tree), *outstanding = GET(replica, Replica, outstanding);
     OWNED PyObject *path = bytes_of(name.at, name.size);
-    PyObject *record = find(GET(tree, Tree, records), path), *versions = GET(outstanding, Outstanding, versions);
-    if (rest.size != 4 || !record || !stat_at(span(record)) || same(name, span(py.CONFIG))) return NULL;
-    if (find(GET(tree, Tree, special), path) || find(GET(outstanding, Outstanding, prospects), path)) return NULL;
-    PyObject *under_way = find(versions, path);
-    const char *stat = span(record).at + stat_at(span(record));
-    int64_t version = under_way ? number(field(under_way, 1)) : read32(stat + VERSION);
+    if (rest.size != 4) return NULL;
+    PyObject *sets = GET(outstanding, Outstanding, sets), *under_way = find(sets, path);
+    int64_t version = under_way ? number(field(under_way, NEW_VERSION)) : plain_version(tree, outstanding, path);
     int32_t expected = read32(rest.at);
     if ((expected != -1 && expected != version) || version < 0 || version >= INT32_MAX) return NULL;
-    OWNED PyObject *next = integer(version + 1), *prospect = TUPLE(ref(zxid), ref(next));
-    store(versions, path, prospect);
-    return TUPLE(integer(TXN_SET_DATA), ref(request->session_id), integer(request->xid),
-                 ref(GET(replica, Replica, time_ms)), ref(path), bytes_of(value.at, value.size), ref(next));
+    PyObject *txn = TUPLE(
+        integer(TXN_SET_DATA), ref(request->session_id), integer(request->xid), ref(GET(replica, Replica, time_ms)),
+        ref(path), bytes_of(value.at, value.size), integer(version + 1));
+    store(sets, path, txn);
+    return txn;
 }
 
-/* Where the last part of a path begins, if it has only the characters of `paths.plain_name`; else 0. */
+/* Where the last part of a path begins, if it has only `paths.PLAIN_CHARACTERS`; else 0. */
 static Py_ssize_t plain_name_at(Span path) {
     for (Py_ssize_t at = path.size; at > 0; at--) {
         char letter = path.at[at - 1];
@@ -100,8 +106,8 @@ static PyObject *prepare_create(PyObject *replica, const Request *request, Write
         integer(created + 1), integer(number(field(parent, CHILD_COUNT)) + 1), integer(0), ref(py.OPEN_ACL));
     OWNED PyObject *child = TUPLE(
         ref(zxid), ref(Py_True), integer(0), integer(0), integer(0), integer(0), integer(0), ref(py.OPEN_ACL));
-    PyObject *versions = GET(outstanding, Outstanding, versions);
-    if (find(versions, parent_path)) PyDict_DelItem(versions, parent_path);
+    PyObject *sets = GET(outstanding, Outstanding, sets);
+    if (find(sets, parent_path)) PyDict_DelItem(sets, parent_path);
     store(prospects, parent_path, fuller);
     store(prospects, path, child);
     return TUPLE(integer(TXN_CREATE), ref(request->session_id), integer(request->xid),
@@ -118,7 +124,8 @@ static PyObject *propose(PyObject *replica, PyObject *leading, const Request *re
     Span rest = request->body, name = take_buffer(&rest), value = take_buffer(&rest);
     if (!name.size || !value.at || GET(replica, Replica, refuses_growth) != Py_False) return NULL;
     OWNED PyObject *zxid = integer(NUMBER(leading, Leading, proposed_zxid) + 1);
-    PyObject *txn = (is_set ? prepare_set : prepare_create)(replica, request, (Write){name, value, rest}, zxid);
+    Write write = {name, value, rest};
+    PyObject *txn = is_set ? prepare_set(replica, request, write) : prepare_create(replica, request, write, zxid);
     if (!txn) return NULL;
     PyObject *proposal = new_proposal(replica, request, txn);
     SET(leading, Leading, proposed_zxid, ref(zxid));

@@ -70,7 +70,7 @@ class Commits:
         if replica.passes is not None and not tree.quotas:
             replica.passes.commit_all(replica, self, proposals, first_zxid)
             return
-        versions, prospects = outstanding.versions, outstanding.prospects
+        sets, prospects = outstanding.sets, outstanding.prospects
         watches, set_data, pack = self._watches, apply.set_data, REPLY.pack
         watched, children_watched, watched_below = watches.watched, watches.children_watched, watches.watched_below
         now_ms = replica.now_ms
@@ -87,10 +87,9 @@ class Commits:
                     siblings = self._finish(siblings)
                 path = txn[4]
                 body = set_data(tree, zxid, txn)
-                set_last = versions.get(path)
-                if set_last is not None and set_last[0] == zxid:
-                    del versions[path]
-                elif set_last is None and prospects:
+                if sets.get(path) is txn:
+                    del sets[path]
+                elif prospects:
                     outstanding.retire(path, zxid)
                 if path in watched or watched_below:
                     self._tell_changed(path, zxid)
@@ -225,7 +224,7 @@ class Commits:
     def _set_data(self, txn: SetDataFields, zxid: int) -> bytes:
         path = txn[4]
         stat = apply.set_data(self._tree, zxid, txn)
-        self._outstanding.retire(path, zxid)
+        self._outstanding.retire_set(txn, zxid)
         if path in self._watches.watched or self._watches.watched_below:
             self._tell_changed(path, zxid)
         return stat

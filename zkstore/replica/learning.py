@@ -99,12 +99,14 @@ class Learning:
 
     # --- requests to the leader -------------------------------------------------------------------
 
-    def propose_set(self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int) -> Proposal:
+    def propose_set(
+        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
         """A setData whose body is data[start:stop]."""
         return self._forward(conversation, conversation.session_id, xid, _SET_DATA, data[start:stop])
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """A create or create2 whose body is data[start:stop]."""
         body = data[start:stop]

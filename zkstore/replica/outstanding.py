@@ -2,9 +2,9 @@
 
 A request is checked against this view, so that many writes may be under way at once. For each znode that an
 outstanding txn touches there is one `Prospect`, which names the last such txn; once that one has been applied, the
-tree says it itself and the prospect is retired. Of a znode that is only set, which is what most writes do, the new
-version alone is kept instead: it costs a quarter. If proposals are lost (the disk is full, another leader), the whole
-view is cleared and the tree is the truth again.
+tree says it itself and the prospect is retired. Of a znode that is only set, which is what most writes do, the last
+set's txn is kept instead, which has the new version. If proposals are lost (the disk is full, another leader), the
+whole view is cleared and the tree is the truth again.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from zkstore.model.apply import is_stored_only
 from zkstore.model.record import image_end
 from zkstore.model.stat import VERSION_FROM_END, children_created
 from zkstore.model.tree import Tree
+from zkstore.model.txns import SetDataFields
 
 
 class Prospect(NamedTuple):
-    """What a znode will be after the txn `zxid` (0: what the tree says now).
+    """What a znode will be after the txn `zxid` (0: what the tree says now, or after plain sets).
 
     `created` counts the children it ever had, in 32 bits with a sign; `owner` is the stored one; `exists` is False
     where it will be deleted.
@@ -45,10 +46,13 @@ class Prospect(NamedTuple):
 make_prospect: Final = partial(tuple.__new__, Prospect)
 """A Prospect from a tuple of its fields, at a third of the cost."""
 
+GONE: Final = Prospect(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
+"""Of a znode that will not exist."""
+
 ProspectFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
 """A Prospect, or the bare tuple of its fields, which costs a quarter of that again: every create makes two."""
 
-_Before: TypeAlias = "tuple[ProspectFields | None, tuple[int, int] | None]"
+_Before: TypeAlias = "tuple[ProspectFields | None, SetDataFields | None]"
 
 _COUNTS: Final = Struct(">iiiq4xi")  # of a Stat: version, cversion, aversion, owner, number of children
 
@@ -58,21 +62,21 @@ class Outstanding:
 
     Attributes:
         prospects: of znodes that are made, deleted, or changed in more than their data.
-        versions: (zxid, version) after the last set, of znodes that are only set; each path is in one of the two at
-            most. Both are to be used directly by the inner loops, outside of a multi.
+        sets: the last one, of znodes without extras that are only set; each path is in one of the two at most. Both are
+            to be used directly by the inner loops, outside of a multi.
     """
 
-    __slots__ = ("_births", "_tree", "_undo", "prospects", "versions")
+    __slots__ = ("_births", "_tree", "_undo", "prospects", "sets")
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self.prospects: dict[bytes, ProspectFields] = {}
-        self.versions: dict[bytes, tuple[int, int]] = {}
+        self.sets: dict[bytes, SetDataFields] = {}
         self._births: dict[int, dict[bytes, int]] = {}
         self._undo: dict[bytes, _Before] | None = None
 
     def __len__(self) -> int:
-        return len(self.prospects) + len(self.versions)
+        return len(self.prospects) + len(self.sets)
 
     @property
     def overflows(self) -> bool:
@@ -99,30 +103,34 @@ class Outstanding:
                 record, len(record) - VERSION_FROM_END
             )
             created = children_created(cversion, num_children) if cversion or num_children else 0
-        zxid, version = self.versions.get(path) or (0, version)
-        return make_prospect((zxid, True, version, aversion, created, num_children, owner, acl))
+        if path in self.sets:
+            version = self.sets[path][6]
+        return make_prospect((0, True, version, aversion, created, num_children, owner, acl))
 
     def expect(self, path: bytes, prospect: Prospect) -> None:
         """Txn `prospect.zxid`, proposed just now, makes this of a znode."""
-        set_before = self.versions.pop(path, None)
+        set_before = self.sets.pop(path, None)
         if self._undo is not None and path not in self._undo:
             self._undo[path] = self.prospects.get(path), set_before
         self.prospects[path] = prospect
 
     def retire(self, path: bytes, zxid: int) -> None:
         """Txn `zxid` has been applied; what a later one makes of the znode stays."""
-        if path in self.versions:
-            if self.versions[path][0] == zxid:
-                del self.versions[path]
-            return
         prospect = self.prospects.get(path)
         if prospect is not None and prospect[0] == zxid:
             del self.prospects[path]
 
+    def retire_set(self, txn: SetDataFields, zxid: int) -> None:
+        """`retire` for a set."""
+        if self.sets.get(txn[4]) is txn:
+            del self.sets[txn[4]]
+        else:
+            self.retire(txn[4], zxid)
+
     def clear(self) -> None:
         """Forget all proposals: they are lost, or applied."""
         self.prospects.clear()
-        self.versions.clear()
+        self.sets.clear()
         self._births.clear()
 
     # --- ephemerals under way ---------------------------------------------------------------------
@@ -173,5 +181,5 @@ class Outstanding:
             else:
                 self.prospects[path] = prospect
             if set_before is not None:
-                self.versions[path] = set_before
+                self.sets[path] = set_before
         self._undo = None

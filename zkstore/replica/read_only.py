@@ -52,12 +52,14 @@ class ReadOnly(Idle):
         self._unanswered.append(refused)
         return refused
 
-    def propose_set(self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int) -> Proposal:
+    def propose_set(
+        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
         """Refuse a setData, in its turn."""
         return self.propose_request(conversation, xid, Opcode.SET_DATA, Reader(data, start, stop))
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Refuse a create or create2, in its turn."""
         return self.propose_request(conversation, xid, opcode, Reader(data, start, stop))

@@ -23,7 +23,7 @@ from typing import Final, cast
 from zkstore import limits
 from zkstore.errors import InvariantError, ProtocolError
 from zkstore.model.sessions import SessionTracker
-from zkstore.model.tree import Tree, digest_change
+from zkstore.model.tree import Tree, sum_up
 from zkstore.model.txns import Txn
 from zkstore.replica import compiled
 from zkstore.replica.clients import answers, connecting, newcomers, requests
@@ -306,7 +306,7 @@ class Replica(ReplicaState):
                     self.time_ms - proposals[-1].txn[3],
                     leads=type(self.role) is Leading,
                 )
-            tree.seal(digest_change if self.passes is None else self.passes.digest_change)
+            tree.seal(sum_up if self.passes is None else self.passes.sum_up)
             recent.append((tree.zxid, tree.digest))
             if tree.zxid >= self._digest_due_zxid:
                 self._keep_digest()

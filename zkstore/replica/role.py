@@ -149,13 +149,15 @@ class Role(Protocol):
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
         """Have any write proposed."""
 
-    def propose_set(self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int) -> Proposal:
-        """A setData whose body is data[start:stop]."""
+    def propose_set(
+        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
+        """A setData whose body is data[start:stop]. `path_length` was read at `start`, and is not checked yet."""
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """A create or create2 whose body is data[start:stop]."""
+        """A create or create2, given as in `propose_set`."""
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
         """A sync: what it has to wait for in the conversation, None for nothing."""
@@ -217,11 +219,13 @@ class Idle:
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
         raise self._nobody_is_served()
 
-    def propose_set(self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int) -> Proposal:
+    def propose_set(
+        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
         raise self._nobody_is_served()
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         raise self._nobody_is_served()
 

@@ -36,7 +36,7 @@ _make_deferred: Final = partial(tuple.__new__, Deferred)
 SOFT_UNSENT_BYTES: Final = 1 << 20  # answers that may wait before the next request is looked at
 _HELD_BYTES_MAX: Final = 1 << 20
 MUCH_WRITTEN_BYTES: Final = 1 << 20  # less than that can be read back many times before it is much
-LOOK_EVERY: Final = 8  # that wait, for whether they are too many: asking costs a tenth of a write, few more do no harm
+LOOK_EVERY: Final = 16  # that wait, for whether they are too many: asking costs a tenth of a write, few more do no harm
 LARGE_BYTES: Final = 1 << 13  # of these the second is looked at, too; after a single one pings are still answered
 
 # Where every request passes: as attributes of their classes these would cost 70 ns each time, in Python 3.11.
@@ -172,12 +172,12 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             continue
         if opcode == _SET_DATA:
             sets += 1
-            waiting.append(role.propose_set(conversation, xid, data, start, stop))
+            waiting.append(role.propose_set(conversation, xid, data, start, stop, path_length))
             if sets > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
                 continue  # It adds no answer and no read to those that were looked at below, after the first set.
         elif opcode in PLAIN_CREATES:
             replica.figures.operations[opcode] += 1
-            waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop))
+            waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
         elif opcode == _GET_DATA and waiting:  # counted as all that are answered on the spot
             record = records.get(data[start + 4 : stop - 1])
             size = 0 if record is None else len(record)

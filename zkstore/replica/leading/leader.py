@@ -42,9 +42,9 @@ from zkstore.errors import (
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, SUPER, Identity
 from zkstore.model.integers import unpack_int32
-from zkstore.model.paths import CONFIG, ROOT, SEQUENTIAL, plain_name
+from zkstore.model.paths import CONFIG, PLAIN_CHARACTERS, ROOT, SEQUENTIAL
 from zkstore.model.sessions import SessionTracker
-from zkstore.model.stat import COUNTER_MAX, VERSION_FROM_END, next_version
+from zkstore.model.stat import COUNTER_MAX, VERSION_FROM_END
 from zkstore.model.txns import (
     CREATE,
     CREATE_SESSION,
@@ -66,6 +66,7 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
+from zkstore.replica.outstanding import GONE
 from zkstore.replica.proposal import Asker, Proposal, Remote
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
@@ -280,100 +281,85 @@ class Leading:
         if isinstance(refusal, QuotaExceededError) and refusal.path is not None:
             self.replica.figures.note_quota(refusal.path)
 
-    def propose_set(self, asker: Asker, xid: int, data: bytes, start: int, stop: int) -> Proposal:
-        """A setData whose body is data[start:stop]: as `propose_request`, quicker in the common case.
+    def propose_set(self, asker: Asker, xid: int, data: bytes, start: int, stop: int, path_length: int) -> Proposal:
+        """As `propose_request`, quicker in the common case. For the arguments, see `Role.propose_set`.
 
         The write that there is most of: an existing znode with the open ACL, and nothing wrong. It is taken apart and
         checked here, in one place, at a third of the cost; any other case goes the general way.
         """
         replica = self.replica
         tree, outstanding = replica.tree, self._outstanding
-        size, path_at = stop - start, start + 4
-        (length,) = unpack_int32(data, start) if size > 12 else (-1,)
-        path_end = path_at + length
+        path_at, value_end = start + 4, stop - 4
+        path_end = path_at + path_length
         value_at = path_end + 4
-        if length > 0 and value_at <= stop and not replica.refuses_growth:
-            (length,) = unpack_int32(data, path_end)
-            value_end = value_at + length
+        if (
+            path_length > 0
+            and value_at <= value_end
+            and value_at + unpack_int32(data, path_end)[0] == value_end
+            and not (replica.refuses_growth or (tree.quotas and replica.settings.enforce_quota))
+        ):
             path = data[path_at:path_end]
-            record = tree.records.get(path)
-            if (
-                length >= 0
-                and value_end + 4 <= stop
-                and record is not None
-                and path not in tree.special
-                and path not in outstanding.prospects
-                and not (tree.quotas and replica.settings.enforce_quota)
-                and path != CONFIG
-            ):
-                under_way = outstanding.versions.get(path)
-                if under_way is not None:
-                    version = under_way[1]
-                else:
-                    (version,) = unpack_int32(record, _VERSION_AT)
-                (expected,) = unpack_int32(data, value_end)
-                if expected == -1 or expected == version:
-                    version = version + 1 if 0 <= version < _VERSION_MAX else next_version(version)
-                    self.proposed_zxid = zxid = self.proposed_zxid + 1
-                    outstanding.versions[path] = (zxid, version)
-                    value = data[value_at:value_end]
-                    txn = (SET_DATA, asker.session_id, xid, replica.time_ms, path, value, version)
-                    proposal = Proposal(txn, asker, xid, _SET_DATA_OPCODE, replica.now_ms, (), None, size)
-                    self._open.append(proposal)
-                    replica.outstanding_bytes += size
-                    return proposal
+            if (under_way := outstanding.sets.get(path)) is not None:
+                version = under_way[6]
+            elif path in tree.special or path in outstanding.prospects or path == CONFIG:
+                version = -1
+            else:
+                record = tree.records.get(path)
+                version = -1 if record is None else unpack_int32(record, _VERSION_AT)[0]
+            (expected,) = unpack_int32(data, value_end)
+            if 0 <= version < _VERSION_MAX and (expected == -1 or expected == version):
+                self.proposed_zxid += 1
+                txn = (SET_DATA, asker.session_id, xid, replica.time_ms, path, data[value_at:value_end], version + 1)
+                outstanding.sets[path] = txn
+                size = stop - start
+                proposal = Proposal(txn, asker, xid, _SET_DATA_OPCODE, replica.now_ms, (), None, size)
+                self._open.append(proposal)
+                replica.outstanding_bytes += size
+                return proposal
         return self.propose_request(asker, xid, _SET_DATA_OPCODE, Reader(data, start, stop))
 
-    def propose_create(self, asker: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int) -> Proposal:
-        """A create or create2 whose body is data[start:stop]: as `propose_request`, quicker in the common case.
+    def propose_create(
+        self, asker: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
+        """As `propose_request`, quicker in the common case. For the arguments, see `Role.propose_create`.
 
         That is a persistent znode, sequential or not, with the open ACL, under a parent with the open ACL that nobody
         owns. Its name is looked at alone: the parent exists, so the path down to it is legal.
         """
-        replica = self.replica
-        size, path_at = stop - start, start + 4
-        (length,) = unpack_int32(data, start) if size > 12 else (-1,)
-        path_end = path_at + length
+        replica, outstanding = self.replica, self._outstanding
+        path_at = start + 4
+        path_end = path_at + path_length
         value_at = path_end + 4
-        if length > 0 and value_at <= stop and not replica.refuses_growth:
+        if path_length > 0 and value_at <= stop and not (replica.refuses_growth or replica.settings.enforce_quota):
             (length,) = unpack_int32(data, path_end)
             value_end = value_at + length
             is_sequential = _PLAIN_CREATES.get(data[value_end:stop]) if length >= 0 else None
-            if is_sequential is not None and not replica.settings.enforce_quota:
-                path = data[path_at:path_end]
-                head, slash, _ = path.rpartition(b"/")
-                parent_path = head or ROOT
-                outstanding = self._outstanding
-                prospects, versions = outstanding.prospects, outstanding.versions
-                parent = prospects.get(parent_path)
-                if parent is None:
-                    parent = outstanding.look(parent_path)
-                # No slash is no path, and "//x" is none either, though its parent looks like the root.
-                is_path = slash and head != ROOT
-                if parent is not None and is_path and parent[1] and parent[6] == 0 and parent[7] is OPEN_ACL:
-                    _, _, version, aversion, created, children, _, _ = parent
-                    if is_sequential:
-                        path = SEQUENTIAL % (path, created)
-                    created += 1
-                    if (
-                        path not in prospects
-                        and path not in replica.tree.records
-                        and plain_name(path, len(head) + 1)
-                        and created & COUNTER_MAX
-                    ):
-                        self.proposed_zxid = zxid = self.proposed_zxid + 1
-                        if parent_path in versions:
-                            del versions[parent_path]
-                        prospects[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
-                        prospects[path] = (zxid, True, 0, 0, 0, 0, 0, OPEN_ACL)
-                        value = data[value_at:value_end]
-                        txn = (CREATE, asker.session_id, xid, replica.time_ms, path, value, None, 0)
-                        proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, (), None, size)
-                        if replica.audit is not None:
-                            proposal.request = data[start:stop]
-                        self._open.append(proposal)
-                        replica.outstanding_bytes += size
-                        return proposal
+            path = data[path_at:path_end]
+            head, slash, name = path.rpartition(b"/")
+            is_plain = is_sequential is not None and (is_sequential or name) and not name.strip(PLAIN_CHARACTERS)
+            # No slash is no path, and "//x" is none either, though its parent looks like the root.
+            if is_plain and slash and head != ROOT:
+                parent_path, prospects = head or ROOT, outstanding.prospects
+                parent = prospects.get(parent_path) or outstanding.look(parent_path) or GONE
+                _, exists, version, aversion, created, children, owner, acl = parent
+                if is_sequential:
+                    path = SEQUENTIAL % (path, created)
+                created += 1
+                is_new = path not in prospects and path not in replica.tree.records
+                if is_new and exists and not owner and acl is OPEN_ACL and created & COUNTER_MAX:
+                    self.proposed_zxid = zxid = self.proposed_zxid + 1
+                    if outstanding.sets:
+                        outstanding.sets.pop(parent_path, None)
+                    prospects[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
+                    prospects[path] = (zxid, True, 0, 0, 0, 0, 0, OPEN_ACL)
+                    txn = (CREATE, asker.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
+                    size = stop - start
+                    proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, (), None, size)
+                    if replica.audit is not None:
+                        proposal.request = data[start:stop]
+                    self._open.append(proposal)
+                    replica.outstanding_bytes += size
+                    return proposal
         return self.propose_request(asker, xid, opcode, Reader(data, start, stop))
 
     def _prepare_one(self, asking: Asking, opcode: int, body: Reader) -> Txn:
@@ -618,6 +604,8 @@ class Leading:
         is_local = forward.kind == FORWARD_LOCAL
         remote = Remote(link, server_id, forward.ticket, session_id, identities, is_local=is_local)
         self._has_remote = True
+        size = len(body)
+        path_length = unpack_int32(body)[0] if size >= 4 else -1
         if is_local and opcode == Opcode.CLOSE_SESSION:
             raise PeerMessageError("the end of a session that only the learner knows")
         if opcode == Opcode.CREATE_SESSION:
@@ -625,13 +613,13 @@ class Leading:
         elif opcode not in WRITES:
             raise PeerMessageError(f"opcode {opcode} is no write that a learner would forward")
         elif not is_local and not self.touch(session_id) and session_id not in self.opening:
-            self._fail(remote, xid, opcode, SessionExpiredError.code, len(body))
+            self._fail(remote, xid, opcode, SessionExpiredError.code, size)
         elif not is_local and self.owners.setdefault(session_id, server_id) != server_id:
-            self._fail(remote, xid, opcode, SessionMovedError.code, len(body))
+            self._fail(remote, xid, opcode, SessionMovedError.code, size)
         elif opcode == Opcode.SET_DATA:
-            self.propose_set(remote, xid, body, 0, len(body))
+            self.propose_set(remote, xid, body, 0, size, path_length)
         elif opcode in PLAIN_CREATES:
-            self.propose_create(remote, xid, opcode, body, 0, len(body))
+            self.propose_create(remote, xid, opcode, body, 0, size, path_length)
         else:
             self.propose_request(remote, xid, opcode, Reader(body))
 

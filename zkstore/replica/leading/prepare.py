@@ -51,7 +51,7 @@ from zkstore.model.txns import (
     SetAclTxn,
     SetDataTxn,
 )
-from zkstore.replica.outstanding import Outstanding, Prospect, make_prospect
+from zkstore.replica.outstanding import GONE, Outstanding, Prospect, make_prospect
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
 from zkstore.wire.records import (
@@ -306,7 +306,7 @@ class Preparation:
         """closeSession, asked for or by expiry, with all that the session owns by then."""
         outstanding, zxid = self._outstanding, asking.zxid
         owned = outstanding.ephemerals(asking.session_id)
-        gone = make_prospect((zxid, False, 0, 0, 0, 0, 0, OPEN_ACL))
+        gone = GONE._replace(zxid=zxid)
         for path in owned:
             outstanding.expect(path, gone)
         # Once for each parent: a session may own tens of thousands of znodes, and everybody waits for it.
