@@ -44,6 +44,7 @@ from zkstore.model.txns import (
 )
 
 _STAT_OF_CREATE: Final = Struct(">qqqq12xqi4xq")
+_STAT_OF_UNOWNED: Final = Struct(">qqqq20xi4xq")
 
 # A Stat by what a set changes: mzxid, mtime, version and data length; what it keeps stays bytes.
 _KEPT_BY_SET: Final = Struct(">8s8x8s8x4x16s4x12s")
@@ -102,9 +103,9 @@ class Siblings:
 
     def create(self, zxid: int, txn: CreateFields) -> bytes:
         """Create one more child of this parent, and return its record."""
-        time_ms, path, data = txn[3], txn[4], txn[5]
+        _, _, _, time_ms, path, data, _, _ = txn
         length = 0 if data is None else len(data)
-        stat = _STAT_OF_CREATE.pack(zxid, zxid, time_ms, time_ms, 0, length, zxid)
+        stat = _STAT_OF_UNOWNED.pack(zxid, zxid, time_ms, time_ms, length, zxid)
         record = pack_int32(-1) + stat if data is None else pack_int32(length) + data + stat
         self._touched.setdefault(path, None)
         self._records[path] = record

@@ -25,7 +25,7 @@ static void put(PyObject *tree, PyObject *path, PyObject *before, PyObject *afte
 static void retire(PyObject *replica, PyObject *path, PyObject *zxid) {
     PyObject *prospects = GET(GET(replica, Replica, outstanding), Outstanding, prospects);
     PyObject *last = find(prospects, path);
-    if (last && number(field(last, 0)) == number(zxid)) PyDict_DelItem(prospects, path);
+    if (last && (last == py.NEWBORN || number(field(last, 0)) == number(zxid))) PyDict_DelItem(prospects, path);
 }
 
 /* A record that is up to date, as only long ones may not be (`model.late_counts`). */

@@ -18,7 +18,7 @@
 #define NAMES(X) \
     X(Connection) X(Conversation) X(Deferred) X(Figures) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
     X(Proposal) X(Remote) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(LateCounts) X(Watches) \
-    X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(UNKNOWN_TXN) X(FORWARD) \
+    X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEWBORN) X(UNKNOWN_TXN) X(FORWARD) \
     X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(LOOK_EVERY) \
     X(SOFT_UNSENT_BYTES) X(MUCH_WRITTEN_BYTES) X(DEFERRED_BYTES_MAX) X(TOGETHER_BYTES) \
     X(answer_deferred) X(is_blocked) X(crc32)

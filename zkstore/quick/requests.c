@@ -104,12 +104,10 @@ static PyObject *prepare_create(PyObject *replica, const Request *request, Write
     OWNED PyObject *fuller = TUPLE(
         ref(zxid), ref(Py_True), ref(field(parent, DATA_VERSION)), ref(field(parent, ACL_VERSION)),
         integer(created + 1), integer(number(field(parent, CHILD_COUNT)) + 1), integer(0), ref(py.OPEN_ACL));
-    OWNED PyObject *child = TUPLE(
-        ref(zxid), ref(Py_True), integer(0), integer(0), integer(0), integer(0), integer(0), ref(py.OPEN_ACL));
     PyObject *sets = GET(outstanding, Outstanding, sets);
     if (find(sets, parent_path)) PyDict_DelItem(sets, parent_path);
     store(prospects, parent_path, fuller);
-    store(prospects, path, child);
+    store(prospects, path, py.NEWBORN);
     return TUPLE(integer(TXN_CREATE), ref(request->session_id), integer(request->xid),
                  ref(GET(replica, Replica, time_ms)), ref(path), bytes_of(value.at, value.size),
                  ref(Py_None), integer(0));

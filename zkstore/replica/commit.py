@@ -36,6 +36,7 @@ from zkstore.replica.clients.answers import answer_deferred, answer_proposal
 from zkstore.replica.clients.connecting import admit
 from zkstore.replica.clients.events import hears, withhold
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
+from zkstore.replica.outstanding import NEWBORN
 from zkstore.replica.proposal import Asker, Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConversationState
@@ -103,10 +104,11 @@ class Commits:
                         self.commit(proposal, zxid)
                         continue
                 record = siblings.create(zxid, txn)
-                prospect = prospects.get(path)
-                if prospect is not None and prospect[0] == zxid:
+                if prospects.get(path) is NEWBORN:
                     del prospects[path]
-                if path in watched or parent in children_watched or watched_below:
+                elif prospects:
+                    outstanding.retire(path, zxid)
+                if path in watched or siblings.parent in children_watched or watched_below:
                     siblings = self._finish(siblings)
                     self._tell_created(path, parent, zxid)
                 body = pack_int32(len(path)) + path
@@ -155,10 +157,7 @@ class Commits:
         if siblings is None:
             return None
         siblings.finish()
-        prospects, parent = self._outstanding.prospects, siblings.parent
-        prospect = prospects.get(parent)
-        if prospect is not None and prospect[0] == siblings.zxid:
-            del prospects[parent]
+        self._outstanding.retire(siblings.parent, siblings.zxid)
         return None
 
     def commit(self, proposal: Proposal, zxid: int) -> None:

@@ -15,7 +15,7 @@ from zkstore.replica.conversation import Conversation
 from zkstore.replica.figures import Figures
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
-from zkstore.replica.outstanding import Outstanding
+from zkstore.replica.outstanding import NEWBORN, Outstanding
 from zkstore.replica.proposal import Proposal, Remote
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.settings import ReplicaSettings
@@ -38,6 +38,7 @@ def bind(replica_class: type[ReplicaState]) -> None:
         ROOT=paths.ROOT,
         QUOTA_ROOT=QUOTA_ROOT,
         OPEN_ACL=OPEN_ACL,
+        NEWBORN=NEWBORN,
         UNKNOWN_TXN=UNKNOWN_TXN,
         FORWARD=FORWARD,
         PERSISTENT_END=leader.PERSISTENT_END,

@@ -22,7 +22,7 @@ from zkstore.model.txns import SetDataFields
 
 
 class Prospect(NamedTuple):
-    """What a znode will be after the txn `zxid` (0: what the tree says now, or after plain sets).
+    """What a znode will be after the txn `zxid`; that is 0 where nothing is under way but plain sets or a plain create.
 
     `created` counts the children it ever had, in 32 bits with a sign; `owner` is the stored one; `exists` is False
     where it will be deleted.
@@ -49,8 +49,11 @@ make_prospect: Final = partial(tuple.__new__, Prospect)
 GONE: Final = Prospect(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
 """Of a znode that will not exist."""
 
+NEWBORN: Final = Prospect(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
+"""Shared by plain creates. It needs no zxid, because it stands only while that create is all that is under way."""
+
 ProspectFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
-"""A Prospect, or the bare tuple of its fields, which costs a quarter of that again: every create makes two."""
+"""A Prospect, or the bare tuple of its fields, which costs a quarter of that again: every create makes one."""
 
 _Before: TypeAlias = "tuple[ProspectFields | None, SetDataFields | None]"
 
@@ -117,7 +120,7 @@ class Outstanding:
     def retire(self, path: bytes, zxid: int) -> None:
         """Txn `zxid` has been applied; what a later one makes of the znode stays."""
         prospect = self.prospects.get(path)
-        if prospect is not None and prospect[0] == zxid:
+        if prospect is NEWBORN or (prospect is not None and prospect[0] == zxid):
             del self.prospects[path]
 
     def retire_set(self, txn: SetDataFields, zxid: int) -> None:

@@ -66,7 +66,7 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.outstanding import GONE
+from zkstore.replica.outstanding import GONE, NEWBORN
 from zkstore.replica.proposal import Asker, Proposal, Remote
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
@@ -351,7 +351,7 @@ class Leading:
                     if outstanding.sets:
                         outstanding.sets.pop(parent_path, None)
                     prospects[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
-                    prospects[path] = (zxid, True, 0, 0, 0, 0, 0, OPEN_ACL)
+                    prospects[path] = NEWBORN
                     txn = (CREATE, asker.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
                     size = stop - start
                     proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, (), None, size)
