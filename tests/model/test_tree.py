@@ -284,12 +284,14 @@ def test_a_capture_hands_out_znodes_in_the_order_in_which_they_were_changed(tree
     assert None not in dict(taken).values()
 
 
-def test_a_capture_holds_a_record_only_until_it_is_taken(tree: Tree) -> None:
+def test_a_capture_holds_a_record_only_until_it_is_released(tree: Tree) -> None:
     grow(tree, created(b"/a"))
     record = tree.records[b"/a"]
     capture = tree.begin_capture()
     grow(tree, deleted(b"/a"))
-    assert (b"/a", record) in capture.take(100)
+    taken = capture.take(100)
+    assert (b"/a", record) in taken
+    capture.release(taken)
     assert record not in capture.paths.values()
 
 

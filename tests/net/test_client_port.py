@@ -154,7 +154,7 @@ def test_a_write_is_answered_when_the_disk_has_it_and_others_are_served_meanwhil
 def test_more_requests_than_may_wait_are_all_carried_out_without_a_tick(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)  # looked at for every eighth request
+    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)  # looked at for every sixteenth request
     caller = world.join()
     world.holds_disk = True
     caller.say(b"".join(create(number, b"/n%d" % number) for number in range(35)))

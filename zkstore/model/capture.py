@@ -1,7 +1,7 @@
 """The exact content of a tree at one zxid, for a checkpoint, taken in slices while the tree moves on.
 
-A record never changes: the tree replaces it. So a capture only has to hold the records of its moment until it has
-handed them out. A checkpoint takes no lock, and needs memory only for what changes under it.
+A record never changes: the tree replaces it. So a capture only has to hold the records of its moment. A checkpoint
+takes no lock, and needs memory only for what changes under it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class Capture:
 
     Attributes:
         zxid, digest, sessions: of the tree when the capture began.
-        paths: of all znodes in it, in the order in which they were changed; with their records until these are taken.
+        paths: of all znodes in it, in the order in which they were changed; with their records until `release`.
         count: how many they are.
         tree_znodes, tree_data_bytes, tree_ephemerals: how much the whole tree was then.
     """
@@ -53,7 +53,9 @@ class Capture:
 
         An empty list means that all were taken.
         """
-        taken = list(islice(self._left, count))
+        return list(islice(self._left, count))
+
+    def release(self, taken: list[tuple[bytes, bytes | None]]) -> None:
+        """Hold these records no longer. That frees those that the tree has replaced, unless the caller keeps them."""
         for path, _ in taken:
             self.paths[path] = None
-        return taken

@@ -467,3 +467,15 @@ async def test_a_checkpoint_of_a_tree_that_is_ahead_of_its_log_waits_for_the_log
     await pass_time(mock_clock, 0.1)
     assert written == [True]
     assert checkpoint_zxid(store) == late.last_zxid
+
+
+async def test_under_a_limit_of_memory_a_capture_lets_go_of_what_is_written(
+    store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(1000)
+    store.checkpoint.batch_bytes_max = 1 << 20
+    captures = []
+    begin_capture = Tree.begin_capture
+    monkeypatch.setattr(Tree, "begin_capture", lambda tree: captures.append(begin_capture(tree)) or captures[0])
+    assert await Checkpoints(history.tree, store, checkpoint_txns=1).write()
+    assert list(captures[0].paths.values()) == [None] * len(history.tree.records)

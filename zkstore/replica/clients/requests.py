@@ -46,6 +46,7 @@ _PROVING: Final = ConversationState.PROVING
 _SERVING: Final = ConversationState.SERVING
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _SET_DATA: Final = int(Opcode.SET_DATA)
+_QUICK_WRITES: Final = frozenset(map(int, (Opcode.SET_DATA, *PLAIN_CREATES)))
 _PING: Final = int(Opcode.PING)
 _UNKNOWN: Final = int(Opcode.ERROR)
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
@@ -170,14 +171,15 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             and early_refusal.refuse(replica, conversation, xid, opcode, data, start, stop)
         ):
             continue
-        if opcode == _SET_DATA:
-            sets += 1
-            waiting.append(role.propose_set(conversation, xid, data, start, stop, path_length))
-            if sets > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
-                continue  # It adds no answer and no read to those that were looked at below, after the first set.
-        elif opcode in PLAIN_CREATES:
-            replica.figures.operations[opcode] += 1
-            waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
+        if opcode in _QUICK_WRITES:
+            if opcode == _SET_DATA:
+                sets += 1
+                waiting.append(role.propose_set(conversation, xid, data, start, stop, path_length))
+            else:
+                replica.figures.operations[opcode] += 1
+                waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
+            if count > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
+                continue  # It adds no answer and no read to those that were looked at after the request before it.
         elif opcode == _GET_DATA and waiting:  # counted as all that are answered on the spot
             record = records.get(data[start + 4 : stop - 1])
             size = 0 if record is None else len(record)

@@ -200,7 +200,8 @@ class Checkpoints:
                 await in_thread(self._store.put_checkpoint, znodes)
                 written = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)
                 slice_ = min(max(_SLICE, _PACE * written), _SLICE_MAX)
-                if is_limited:
+                if is_limited:  # Else all is one batch, which keeps its records to the end.
+                    capture.release(znodes)
                     size = sum([len(record) for _, record in znodes if record])
                     slice_ = min(slice_, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
                 zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
