@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import gc
 import struct
 import subprocess
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import product
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgpack
@@ -15,10 +16,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.quick import leaks
 from tests.quick.play import Frames, Play
 from tests.trials import trials
-from zkstore.model.acl import OPEN_ACL
-from zkstore.model.paths import ROOT
 from zkstore.model.tree import sum_up
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.proposal import Proposal
@@ -157,20 +157,20 @@ def test_a_pass_raises_before_anything_is_bound(passes: Passes) -> None:
 
 
 def test_plays_leave_no_objects_and_no_references_behind() -> None:
-    def counts() -> list[int]:
-        for seed, has_learner in product(range(3), (False, True)):
-            list(Play(seed, has_learner=has_learner, oddness=0.1).steps(50))
-        sys._clear_type_cache()
-        gc.collect()
-        shared = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Proposal, Conversation
-        return [sys.getallocatedblocks(), *map(sys.getrefcount, shared)]
-
-    counts()
-    before, after = counts(), counts()
-    # A pass handles hundreds of requests here. The interpreter's own caches move the counts by a few.
-    assert [late - early for early, late in zip(before, after, strict=True)] == pytest.approx([0] * len(before), abs=12)
+    printed = subprocess.check_output([sys.executable, "-m", leaks.__name__], cwd=Path(__file__).parents[2], text=True)
+    assert printed.split() == ["0"] * (1 + len(leaks.SHARED))
 
 
+@pytest.fixture
+def no_other_thread() -> Iterator[None]:
+    """Other threads run only while this one waits. An allocation that is made to fail must not be one of theirs."""
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(1_000)
+    yield
+    sys.setswitchinterval(interval_s)
+
+
+@pytest.mark.usefixtures("no_other_thread")
 @pytest.mark.parametrize("has_learner", [False, True])
 def test_any_allocation_may_fail(has_learner: bool) -> None:
     hooks = pytest.importorskip("_testcapi", reason="this Python cannot make allocations fail")
