@@ -141,6 +141,8 @@ def test_a_field_of_another_type_or_beyond_its_bounds_never_passes_unchecked(
         ([m.FORWARDS, [[m.FORWARD, -1, 1, 1, 1, b"", [], 1]]], "Forwards.forwards is"),
         ([m.FORWARDS, [[m.FORWARD, 1, 1, 1, 1, b"", [["ip", {}]], 1]]], "Forwards.forwards is"),
         ([m.FORWARDS, [[m.PING, 1, 1, 1, 1, b"", [], 1]]], "Forwards.forwards is"),
+        ([m.FORWARDS, [[m.FORWARD, 1, 1, 1, 1, b"", [["ip", ip]], 1] for ip in ("a", b"a")]], "Forwards.forwards is"),
+        ([m.FORWARDS, [[m.FORWARD, True, True, True, True, b"", [], True]]], "Forwards.forwards is"),
         ([m.FORWARDS, [7]], "Forwards.forwards is"),
         ([m.FORWARDS, 7], "Forwards.forwards is"),
         ([99, 1], "of no kind that this zkstore knows"),

@@ -46,6 +46,7 @@ class Proposal:
     request: bytes = b""
 
 
+@dataclass(slots=True, eq=False)
 class Remote:
     """A request that a learner forwarded, in the place of the client's conversation, which is the learner's.
 
@@ -53,24 +54,12 @@ class Remote:
     which `ticket`, on the link that the request came by. Where it `is_local`, only the learner knows the session.
     """
 
-    __slots__ = ("identities", "is_local", "link", "server_id", "session_id", "ticket")
-
-    def __init__(
-        self,
-        link: int,
-        server_id: int,
-        ticket: int,
-        session_id: int,
-        identities: tuple[Identity, ...],
-        *,
-        is_local: bool = False,
-    ) -> None:
-        self.link = link
-        self.server_id = server_id
-        self.ticket = ticket
-        self.session_id = session_id
-        self.identities = identities
-        self.is_local = is_local
+    link: int
+    server_id: int
+    ticket: int
+    session_id: int
+    identities: tuple[Identity, ...]
+    is_local: bool
 
     def end(self, reason: str | None) -> None:
         """Nothing to do: the learner ends its client's connection itself."""

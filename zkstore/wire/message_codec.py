@@ -29,6 +29,8 @@ from zkstore.wire.messages import (
 
 _LONG_MIN: Final = -(1 << 63)
 _LONG_MAX: Final = (1 << 63) - 1
+_FORWARD_KINDS: Final = FORWARD, FORWARD_LOCAL
+_FORWARD_FIELDS: Final = len(Forward._fields)
 _PORT_MAX: Final = 0xFFFF
 _INT_MIN: Final = -(1 << 31)
 _INT_MAX: Final = (1 << 31) - 1
@@ -114,42 +116,32 @@ def _are_claims(value: Any) -> bool:
     return True
 
 
-def _is_forward(fields: tuple[Any, ...]) -> bool:
-    """Whether these are the right fields of a Forward: all checks in one piece, for one comes with every write.
+def _are_forwards(value: Any) -> bool:
+    """Rows of the fields of a Forward: all checks in one piece, for one comes with every write.
 
     The caller has checked the message against PEER_MESSAGE_BYTES_MAX.
     """
-    _, ticket, session_id, xid, opcode, body, identities, port = fields
-    return (
-        type(ticket) is int
-        and type(session_id) is int
-        and type(xid) is int
-        and type(opcode) is int
-        and type(body) is bytes
-        and type(port) is int
-        and 0 <= ticket <= _LONG_MAX
-        and _LONG_MIN <= session_id <= _LONG_MAX
-        and _INT_MIN <= xid <= _INT_MAX
-        and _INT_MIN <= opcode <= _INT_MAX
-        and 0 <= port <= _PORT_MAX
-        and type(identities) is tuple
-        and _are_identities(identities)
-    )
-
-
-def _are_forwards(value: Any) -> bool:
-    """A list of whole Forwards."""
-    return (
-        type(value) is tuple
-        and len(value) <= limits.PEER_LIST_MAX
-        and all(
-            type(row) is tuple
-            and len(row) == len(Forward._fields)
-            and row[0] in (FORWARD, FORWARD_LOCAL)
-            and _is_forward(row)
-            for row in value
-        )
-    )
+    if type(value) is not tuple or len(value) > limits.PEER_LIST_MAX:
+        return False
+    checked: tuple[Any, ...] = ()
+    for row in value:
+        if type(row) is not tuple or len(row) != _FORWARD_FIELDS:
+            return False
+        kind, ticket, session_id, xid, opcode, body, identities, port = row
+        if not (
+            type(ticket) is type(session_id) is type(xid) is type(opcode) is type(port) is int
+            and type(body) is bytes
+            and kind in _FORWARD_KINDS
+            and 0 <= ticket <= _LONG_MAX
+            and _LONG_MIN <= session_id <= _LONG_MAX
+            and _INT_MIN <= xid <= _INT_MAX
+            and _INT_MIN <= opcode <= _INT_MAX
+            and 0 <= port <= _PORT_MAX
+            and (identities == checked or (type(identities) is tuple and _are_identities(identities)))
+        ):
+            return False
+        checked = identities
+    return True
 
 
 _SERVER: Final = _integer(0, _LONG_MAX)
@@ -225,7 +217,7 @@ def decode(data: bytes) -> Message:
     record, checks = _RECORDS[fields[0]]
     if len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
-    if record is Forward and _is_forward(fields):  # Otherwise the checks below name the wrong field.
+    if record is Forward and _are_forwards((fields,)):  # Otherwise the checks below name the wrong field.
         return _make_forward(fields)
     for number, fits in enumerate(checks, 1):
         if not fits(fields[number]):

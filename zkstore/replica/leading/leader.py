@@ -22,7 +22,7 @@ same zxids, if nobody else has seen them; any other leader that loses a proposal
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from struct import error as StructError
@@ -106,7 +106,9 @@ _PLAIN_CREATES: Final = {PERSISTENT_END: False, SEQUENTIAL_END: True}
 """What follows the data in the request of a persistent znode with the open ACL; whether its name gets a number."""
 _VERSION_AT: Final = -VERSION_FROM_END
 _VERSION_MAX: Final = 0x7FFFFFFF
+# As attributes of their class these would cost every write 70 ns each, in Python 3.11.
 _SET_DATA_OPCODE: Final = int(Opcode.SET_DATA)
+_CREATE_SESSION_OPCODE: Final = int(Opcode.CREATE_SESSION)
 _CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER})
 _GROWING: Final = frozenset(
     {Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.SET_DATA}
@@ -323,8 +325,8 @@ class Leading:
     ) -> Proposal:
         """As `propose_request`, quicker in the common case. For the arguments, see `Role.propose_create`.
 
-        That is a persistent znode, sequential or not, with the open ACL, under a parent with the open ACL that nobody
-        owns. Its name is looked at alone: the parent exists, so the path down to it is legal.
+        The common case is a persistent znode, sequential or not, with the open ACL. Its parent has the open ACL too,
+        and nobody owns it. The name is checked alone: the parent exists, so the path down to it is legal.
         """
         replica, outstanding = self.replica, self._outstanding
         path_at = start + 4
@@ -595,20 +597,18 @@ class Leading:
         self._move_session(session_id, message.password, message.timeout_ms, server_id, tell)
 
     def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
-        session_id, xid, opcode, body = forward.session_id, forward.xid, forward.opcode, forward.body
+        kind, ticket, session_id, xid, opcode, body, identities, port = forward
         origin = self.origins.noted.get(session_id)
-        if origin is None or origin != (forward.identities, forward.port):
-            origin = tuple(Identity(*identity) for identity in forward.identities), forward.port
+        if origin is None or origin != (identities, port):
+            origin = tuple(Identity(*identity) for identity in identities), port
             self.origins.tell(self.proposed_zxid + 1, session_id, *origin)
-        identities, _ = origin
-        is_local = forward.kind == FORWARD_LOCAL
-        remote = Remote(link, server_id, forward.ticket, session_id, identities, is_local=is_local)
+        is_local = kind == FORWARD_LOCAL
+        remote = Remote(link, server_id, ticket, session_id, origin[0], is_local)
         self._has_remote = True
         size = len(body)
-        path_length = unpack_int32(body)[0] if size >= 4 else -1
         if is_local and opcode == Opcode.CLOSE_SESSION:
             raise PeerMessageError("the end of a session that only the learner knows")
-        if opcode == Opcode.CREATE_SESSION:
+        if opcode == _CREATE_SESSION_OPCODE:
             self._create_remote_session(remote, body)
         elif opcode not in WRITES:
             raise PeerMessageError(f"opcode {opcode} is no write that a learner would forward")
@@ -616,10 +616,10 @@ class Leading:
             self._fail(remote, xid, opcode, SessionExpiredError.code, size)
         elif not is_local and self.owners.setdefault(session_id, server_id) != server_id:
             self._fail(remote, xid, opcode, SessionMovedError.code, size)
-        elif opcode == Opcode.SET_DATA:
-            self.propose_set(remote, xid, body, 0, size, path_length)
-        elif opcode in PLAIN_CREATES:
-            self.propose_create(remote, xid, opcode, body, 0, size, path_length)
+        elif opcode == _SET_DATA_OPCODE and size >= 4:
+            self.propose_set(remote, xid, body, 0, size, unpack_int32(body)[0])
+        elif opcode in PLAIN_CREATES and size >= 4:
+            self.propose_create(remote, xid, opcode, body, 0, size, unpack_int32(body)[0])
         else:
             self.propose_request(remote, xid, opcode, Reader(body))
 
@@ -806,11 +806,12 @@ class Leading:
 
 def _claims_of(proposals: list[Proposal]) -> Claims:
     """By link, what learners wait for in a segment."""
-    claims: dict[int, list[Claim]] = {}
+    claims: defaultdict[int, list[Claim]] = defaultdict(list)
     for index, proposal in enumerate(proposals):
         remote = proposal.conversation
-        if isinstance(remote, Remote):
-            claims.setdefault(remote.link, []).append((index, remote.ticket, *(proposal.failure or (0, b""))))
+        if type(remote) is Remote:
+            code, body = proposal.failure or (0, b"")
+            claims[remote.link].append((index, remote.ticket, code, body))
     return {link: tuple(answers) for link, answers in claims.items()}
 
 
