@@ -79,6 +79,27 @@ def test_what_was_written_is_synced_to_the_last_byte_and_the_whole_file_at_the_e
         assert synced == [file.fileno()]
 
 
+@pytest.mark.parametrize("in_haste", [False, True])
+def test_a_sync_pauses_between_its_pieces_unless_somebody_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_haste: bool
+) -> None:
+    pieces: list[tuple[int, int]] = []
+
+    def sync_range(descriptor: int, at: int, length: int, flags: int) -> bool:
+        pieces.append((at, length))
+        return True
+
+    monkeypatch.setattr(large_files, "_range_syncer", lambda: sync_range)
+    haste = Haste()
+    if in_haste:
+        haste.set()
+    with (tmp_path / "large").open("wb") as file:
+        file.truncate(len(CONTENT))
+        large_files.sync(file.fileno(), tmp_path / "large", haste)
+    assert pieces == [(0, 1 << 20), (1 << 20, 1 << 20), (2 << 20, 1 << 20)]
+    assert haste.pauses == (0 if in_haste else 2)
+
+
 def test_a_sync_that_nobody_waits_for_any_more_is_given_up(tmp_path: Path) -> None:
     haste = Haste()
     haste.until_s = 0.0

@@ -198,7 +198,13 @@ class Checkpoint:
         counts: Counts | None = None,
         haste: Haste | None = None,
     ) -> None:
-        """Everything put is on disk and is the tree as of `mark`. Raises GivenUpError where there is no time for it."""
+        """Everything put is on disk and is the tree as of `mark`. Raises GivenUpError where there is no time for it.
+
+        It spares the disk until `haste` is set. Without one, it runs at full speed.
+        """
+        if haste is None:
+            haste = Haste()
+            haste.set()
 
         def commit(env: Environment) -> None:
             """The mark goes with the last batch: it is never there without everything else."""
@@ -212,7 +218,7 @@ class Checkpoint:
 
         self._do(commit)
         try:
-            self._sync(haste or Haste())
+            self._sync(haste)
         finally:
             self._close()
 

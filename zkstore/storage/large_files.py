@@ -1,9 +1,8 @@
 """Large files, written and synced so that they do not hold up the log's syncs.
 
 A program that writes hundreds of megabytes and syncs them at the end fills the disk's queue, and the log's next sync
-waits for all of it: 450 to 650 ms for a tree of a million znodes. So a new file is synced piece by piece, with a pause
-as long as each sync took, which leaves the disk free half of the time; and what was written all over an old one is sent
-to the disk a few megabytes at a time.
+waits for all of it: 450 to 650 ms for a tree of a million znodes. So a large file goes to the disk piece by piece,
+with a pause as long as each piece took. That leaves the disk free half of the time.
 """
 
 from __future__ import annotations
@@ -27,8 +26,6 @@ _PIECES: Final = 512
 """How many pieces a large file has. A larger file has larger pieces, so that it is done within some twenty seconds all
 the same."""
 
-
-_RANGE_BYTES: Final = 4 << 20
 _WRITE: Final = 2
 _WRITE_AND_WAIT: Final = 7
 """SYNC_FILE_RANGE_WRITE; _WAIT_BEFORE and _WAIT_AFTER with it."""
@@ -70,14 +67,20 @@ def write(source: int, file: Path, size_bytes: int, haste: Haste) -> int:
 
 
 def sync(descriptor: int, file: Path, haste: Haste) -> None:
-    """All that was written to `file`, open at `descriptor`, is on disk when this returns. Raises OSError, and
-    GivenUpError if that takes longer than `haste` allows."""
-    sync_range = _range_syncer()
-    for at in range(0, os.fstat(descriptor).st_size, _RANGE_BYTES):
-        if time.perf_counter() >= haste.until_s:
+    """All that was written to `file`, open at `descriptor`, is on disk when this returns.
+
+    Once `haste` is set, it no longer pauses. Raises OSError, and GivenUpError if it takes longer than `haste` allows.
+    """
+    sync_range, size_bytes = _range_syncer(), os.fstat(descriptor).st_size
+    piece_bytes = max(_PIECE_BYTES, size_bytes // _PIECES)
+    for at in range(0, size_bytes, piece_bytes):
+        began_s = time.perf_counter()
+        if began_s >= haste.until_s:
             raise GivenUpError("the server is stopping, and gave up syncing this file", where=file)
-        if not sync_range(descriptor, at, _RANGE_BYTES, _WRITE_AND_WAIT):
+        if not sync_range(descriptor, at, piece_bytes, _WRITE_AND_WAIT):
             break
+        if at + piece_bytes < size_bytes and not haste.is_set():
+            haste.wait(time.perf_counter() - began_s)
     # Ranges are no promise: the disk's own cache and the file's length are not in them.
     os.fdatasync(descriptor)
 
