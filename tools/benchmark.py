@@ -9,9 +9,9 @@
     python tools/benchmark.py --release 82d0f0f --instructions --only get,set
 
 All servers run on this machine, with their data below the same directory. Every load runs on one contender and then
-at once on the other, round by round, so that whatever else the machine does meets both alike; a ratio is the
-median of the rounds' ratios. The load generator is a process of its own (`load.py`); of three servers, its clients are
-spread evenly over them.
+on the other, round by round, so that whatever else the machine does meets both alike. A ratio is the median of the
+rounds' ratios. The load generator is a process of its own (`load.py`); of three servers, its clients are spread evenly
+over them.
 """
 
 from __future__ import annotations

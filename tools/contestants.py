@@ -232,7 +232,7 @@ class RunningServer:
             return seconds
 
     def wait_until_idle(self) -> None:
-        """Wait until it has done what it does in the background after a start, or for half a minute."""
+        """Wait until it has finished its work in the background, or for half a minute."""
         for _ in range(IDLE_LOOKS_MAX):
             before_s = self.processor_s()
             time.sleep(IDLE_S)

@@ -102,6 +102,11 @@ class ContestingEnsemble:
             time.sleep(ASK_AGAIN_S)
         raise ContestantError(f"three servers of {self.contestant.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
+    def wait_until_idle(self) -> None:
+        """Wait until each of the three has finished its work in the background."""
+        for server in self._servers.values():
+            server.wait_until_idle()
+
     def ask(self, number: int, name: str, patience_s: float = PROBE_S) -> str | None:
         """One line of a server's `srvr`; None where it does not serve."""
         return srvr_line(self.addresses[number], name, patience_s)

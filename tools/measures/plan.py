@@ -19,6 +19,7 @@ from tools.report import Goal, LoadRow, Sense, ValueRow
 SIZE = 100
 NODES = Nodes(1000)
 PARENTS = 1000
+MANY_WRITES = 10_000
 
 T = TypeVar("T")
 
@@ -74,6 +75,16 @@ def run_load(
     return load.LoadResult(**run_program(subject, load.__file__, mode, str(conns), str(depth), str(seconds), *settings))
 
 
+def run_round(
+    subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float
+) -> load.LoadResult:
+    """One load. Many writes may leave a checkpoint unfinished, which must not slow the other contender's round."""
+    result = run_load(subject, mode, conns, depth, seconds)
+    if mode != "get" and result.requests_per_s * seconds >= MANY_WRITES:
+        subject.wait_until_idle()
+    return result
+
+
 def run_program(subject: RunningServer | ContestingEnsemble, program: str, *arguments: str) -> dict[str, Any]:
     """What a generator prints as JSON; ContestantError, which names the contestant, if it failed."""
     addresses = ",".join(f"{host}:{port}" for host, port in subject.addresses)
@@ -94,8 +105,8 @@ def measure_loads(
         row = LoadRow(load_name(mode, conns, depth), Goal(Sense.RATIO_AT_LEAST, bound))
         progress(row.name)
         for subject in subjects:
-            run_load(subject, mode, conns, depth, min(2.0, plan.seconds))
+            run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
         for index, subject in in_turns(subjects, plan.rounds):
-            (row.theirs if index else row.ours).append(run_load(subject, mode, conns, depth, plan.seconds))
+            (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
         rows.append(row)
     return rows
