@@ -51,6 +51,13 @@ def test_what_was_answered_survives_a_crash_and_sessions_go_on() -> None:
     assert not server.data_dir.exists()
 
 
+def test_a_server_with_lines_of_configuration_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    with Server(lines=["jute.maxbuffer=50000"]):
+        assert len(list(tmp_path.iterdir())) == 2
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_an_expired_session_loses_its_ephemerals_and_is_told() -> None:
     with Server() as server:
         client = client_of(server.address)

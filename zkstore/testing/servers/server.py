@@ -132,6 +132,7 @@ class Server:
             self._held_port.release()
         if self._temporary is not None:
             shutil.rmtree(self._temporary, ignore_errors=True)
+            self._lines_file.unlink(missing_ok=True)
 
     def _end(self, *, is_crash: bool) -> None:
         life, self._life = self._running(), None
@@ -201,6 +202,10 @@ class Server:
             raise ServerFailedError(f"server {self.server_id} is not running; start it first")
         return self._life
 
+    @property
+    def _lines_file(self) -> Path:
+        return self.data_dir.parent / f"{self.data_dir.name}.cfg"
+
     def _config(self) -> Config:
         told = {"client_host": _HOST, "client_port": str(self._port), "data_dir": str(self.data_dir), **self._settings}
         told.setdefault("admin_enabled", str("admin_port" in told).lower())  # many servers, and one port 8080
@@ -208,7 +213,7 @@ class Server:
         try:
             if self._lines:
                 self.data_dir.mkdir(parents=True, exist_ok=True)
-                path = self.data_dir.parent / f"{self.data_dir.name}.cfg"
+                path = self._lines_file
                 path.write_text("\n".join(self._lines) + "\n", encoding="utf-8")
                 told["my_id"] = str(self.server_id)
             config, _ = configuration.load(path, told, environment.inherited())
