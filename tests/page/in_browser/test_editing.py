@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Page, expect
 
 from tests.page.browsers import PageServer, open_page, record
 
@@ -204,18 +204,23 @@ def test_a_subtree_is_copied_and_moved(browser: Browser, server: PageServer, cli
     assert (client.exists("/app") is None, client.exists("/copied") is None) == (False, True)
 
 
-def test_an_export_is_imported_elsewhere(
-    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
-) -> None:
-    page = open_page(browser, f"{server.address}#/tree/app")
+def export_and_choose_for_import(page: Page, folder: Path) -> Path:
     page.get_by_role("button", name="More").click()
     with page.expect_download() as download:
         page.get_by_role("link", name="Export").click()
-    file = tmp_path / download.value.suggested_filename
+    file = folder / download.value.suggested_filename
     download.value.save_as(file)
     page.get_by_role("button", name="More").click()
     page.get_by_role("button", name="Import").click()
     page.locator("input[type=file]").set_input_files(file)
+    return file
+
+
+def test_an_export_is_imported_elsewhere(
+    browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
+) -> None:
+    page = open_page(browser, f"{server.address}#/tree/app")
+    file = export_and_choose_for_import(page, tmp_path)
     page.get_by_role("textbox", name="Import to").fill("/imported")
     page.get_by_role("dialog").get_by_role("button", name="Import").click()
     expect(page.get_by_role("heading", name="imported")).to_be_visible()
@@ -226,13 +231,7 @@ def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
     browser: Browser, server: PageServer, client: KazooClient, tmp_path: Path
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app/database")
-    page.get_by_role("button", name="More").click()
-    with page.expect_download() as download:
-        page.get_by_role("link", name="Export").click()
-    download.value.save_as(tmp_path / "same.jsonl")
-    page.get_by_role("button", name="More").click()
-    page.get_by_role("button", name="Import").click()
-    page.locator("input[type=file]").set_input_files(tmp_path / "same.jsonl")
+    export_and_choose_for_import(page, tmp_path)
     page.get_by_role("dialog").get_by_role("button", name="Import").click()
     expect(page.locator("dialog")).to_have_count(0)
     expect(page.locator(".note")).to_have_count(0)  # By then the page no longer expects to hear of its own write.
