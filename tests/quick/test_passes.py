@@ -165,7 +165,7 @@ def test_plays_leave_no_objects_and_no_references_behind() -> None:
 def no_other_thread() -> Iterator[None]:
     """Other threads run only while this one waits. An allocation that is made to fail must not be one of theirs."""
     interval_s = sys.getswitchinterval()
-    sys.setswitchinterval(1_000)
+    sys.setswitchinterval(60)
     yield
     sys.setswitchinterval(interval_s)
 
