@@ -46,7 +46,7 @@ def write(source: int, file: Path, size_bytes: int, haste: Haste) -> int:
     On disk when this returns; once `haste` is set, it no longer pauses. Raises OSError, and
     GivenUpError.
     """
-    piece_bytes = max(_PIECE_BYTES, size_bytes // _PIECES)
+    piece_bytes = _piece_bytes(size_bytes)
     checksum = 0
     with open(file, "xb", buffering=0, opener=private) as target:
         while piece := _read(source, piece_bytes):
@@ -72,7 +72,7 @@ def sync(descriptor: int, file: Path, haste: Haste) -> None:
     Once `haste` is set, it no longer pauses. Raises OSError, and GivenUpError if it takes longer than `haste` allows.
     """
     sync_range, size_bytes = _range_syncer(), os.fstat(descriptor).st_size
-    piece_bytes = max(_PIECE_BYTES, size_bytes // _PIECES)
+    piece_bytes = _piece_bytes(size_bytes)
     for at in range(0, size_bytes, piece_bytes):
         began_s = time.perf_counter()
         if began_s >= haste.until_s:
@@ -88,6 +88,10 @@ def sync(descriptor: int, file: Path, haste: Haste) -> None:
 def begin_sync(descriptor: int) -> None:
     """Have the disk begin with what was written so far, where it has nothing better to do. Raises OSError."""
     _range_syncer()(descriptor, 0, 0, _WRITE)
+
+
+def _piece_bytes(size_bytes: int) -> int:
+    return max(_PIECE_BYTES, size_bytes // _PIECES)
 
 
 @cache
