@@ -1,0 +1,43 @@
+"""The one deadline of all tests, and how a test waits for what another thread, task or process decides."""
+
+from __future__ import annotations
+
+import inspect
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+import anyio
+
+T = TypeVar("T")
+
+DEADLINE_S: Final = 120.0
+"""Only a test that fails waits this long, so it can be generous enough for the busiest machine."""
+
+DEADLINE_MS: Final = int(DEADLINE_S * 1000)
+
+_POLL_S: Final = 0.005
+_POLL_MAX_S: Final = 0.1  # A long wait leaves the processor to what it waits for.
+
+
+def _pause_s(waited_s: float, condition: Callable[[], object], complaint: str | Callable[[], object]) -> float:
+    """How long to sleep before the next look. Fails the test once the deadline has passed."""
+    if waited_s >= DEADLINE_S:
+        said = complaint if isinstance(complaint, str) else complaint()
+        raise AssertionError(f"after {DEADLINE_S:.0f} s: {said or f'{condition} is still false'}")
+    return min(max(_POLL_S, waited_s / 20), _POLL_MAX_S)
+
+
+def wait_until(condition: Callable[[], T], complaint: str | Callable[[], object] = "") -> T:
+    """Return the first true value of `condition`. A failure says `complaint`, or what that returns."""
+    began_s = time.monotonic()
+    while not (value := condition()):
+        time.sleep(_pause_s(time.monotonic() - began_s, condition, complaint))
+    return value
+
+
+async def until(condition: Callable[[], object], complaint: str | Callable[[], object] = "") -> None:
+    """`wait_until` under asyncio or trio, by the loop's clock. The condition may be async."""
+    began_s = anyio.current_time()
+    while not (await value if inspect.isawaitable(value := condition()) else value):
+        await anyio.sleep(_pause_s(anyio.current_time() - began_s, condition, complaint))
