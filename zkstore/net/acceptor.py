@@ -1,4 +1,4 @@
-"""Accepts connections on the listening sockets of one port, within that port's epoll set.
+"""Accepts connections on the listening sockets of one port, within that port's poller.
 
 If the system has no resources for another connection, accepting pauses. Open connections go on, new ones wait in the
 system's queue, and the log says so every ten seconds while it lasts.
@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import errno
 import logging
-import select
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from zkstore import system
 from zkstore.net.listeners import Encryption, Listener, unmapped
 from zkstore.net.log_throttle import Repetition
 
@@ -30,8 +30,8 @@ Accepted = tuple[socket.socket, Any, Encryption]
 class Acceptor:
     """Accepts for one port. `complaint` begins the log line about a pause; `failpoint` is called before each accept."""
 
-    def __init__(self, epoll: select.epoll, complaint: str, failpoint: Callable[[], None]) -> None:
-        self._epoll = epoll
+    def __init__(self, poller: system.Poller, complaint: str, failpoint: Callable[[], None]) -> None:
+        self._poller = poller
         self._complaint = complaint
         self._failpoint = failpoint
         self._listeners: dict[int, Listener] = {}
@@ -51,12 +51,12 @@ class Acceptor:
         wanted = {listener.socket.fileno(): listener for listener in listeners}
         for descriptor, listener in self._listeners.items():
             if descriptor not in wanted:
-                self._epoll.unregister(descriptor)
+                self._poller.unregister(descriptor)
                 listener.socket.close()
         for descriptor, listener in wanted.items():
             if descriptor not in self._listeners:
                 listener.socket.setblocking(False)
-                self._epoll.register(descriptor, 0 if self._again_ms is not None else select.EPOLLIN)
+                self._poller.register(descriptor, 0 if self._again_ms is not None else system.READABLE)
         self._listeners = wanted
 
     def close(self) -> None:
@@ -94,8 +94,8 @@ class Acceptor:
             logger.error("%d more times: %s", count, text)
         if self._again_ms is not None and now_ms >= self._again_ms:
             self._again_ms = None
-            self._watch(select.EPOLLIN)
+            self._watch(system.READABLE)
 
     def _watch(self, events: int) -> None:
         for descriptor in self._listeners:
-            self._epoll.modify(descriptor, events)
+            self._poller.modify(descriptor, events)

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import select
 import socket
 import struct
 import time
@@ -30,7 +29,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore import failpoints, limits, quick
+from zkstore import failpoints, limits, quick, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
@@ -66,8 +65,8 @@ _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 # Each would cost 70 ns as an attribute of its class, in Python 3.11, several times a request.
 _SERVING: Final = ConversationState.SERVING
 _ENDED: Final = ConversationState.ENDED
-_IN: Final = select.EPOLLIN
-_OUT: Final = select.EPOLLOUT
+_IN: Final = system.READABLE
+_OUT: Final = system.WRITABLE
 
 quick.bind(Connection=Connection, RECEIVE_BYTES=limits.RECEIVE_BYTES)
 
@@ -101,7 +100,7 @@ class ClientPort:
         self._after_input = after_input
         self._before_wait = before_wait
         self._certificates = certificates
-        self._epoll = select.epoll()
+        self._epoll = system.new_poller()
         self._door = Acceptor(
             self._epoll,
             "the server cannot accept connections, so new clients have to wait",

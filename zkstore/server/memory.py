@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 import re
-import resource
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -23,8 +22,9 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
+from zkstore.system import OWN_PROCESS, peak_resident_bytes
 
-_PROCESS: Final = Path("/proc/self")
+_PROCESS: Final = OWN_PROCESS
 _OWN: Final = re.compile(r"^Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)
 _OF_VERSION_2: Final[tuple[str, ...]] = ("memory.max", "memory.high")
 """Above the first one the system ends processes. Above the second it slows them down until they give memory back, which
@@ -55,9 +55,9 @@ _THRIFTY: Final = (
     (-4, 30_000),  # M_MMAP_MAX: at most so many do, because Linux grants a process 65,530 mappings
 )
 _CHILD_BYTES_MIN: Final = 16 << 20
-_CHILD: Final = """
+_CHILD: Final = f"""
 import contextlib, resource, runpy, sys
-with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+with contextlib.suppress(OSError), open("{OWN_PROCESS}/oom_score_adj", "w") as file:
     file.write("1000")
 with contextlib.suppress(ValueError):
     resource.setrlimit(resource.RLIMIT_DATA, (int(sys.argv.pop(1)),) * 2)
@@ -235,7 +235,7 @@ def resident_bytes() -> int:
             return sum(map(int, own)) * 1024
         return int((_PROCESS / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")  # with files: too much
     except OSError:
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+        return peak_resident_bytes()
 
 
 def default_limit_bytes(process: Path = _PROCESS) -> int | None:
