@@ -118,6 +118,14 @@ class AuthFailedError(RequestError, code=-115, name="AuthFailed"):
     """An auth packet with a scheme or credential that nobody accepts; the connection is closed after the answer."""
 
 
+class IdentityLimitError(AuthFailedError, code=-115, name="AuthFailed"):
+    """A log-in that would prove longer or more identities than servers send each other; `reason` says which."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason=reason)
+        self.reason = reason
+
+
 class TicketError(AuthFailedError, code=-115, name="AuthFailed"):
     """No log-in by Kerberos, and why: told by this side, before or while it is tried."""
 

@@ -1,5 +1,5 @@
 """Text that users chose, made fit for places where it could do harm: a terminal that it would steer, a line that it
-would end to forge the next one.
+would end to forge the next one, a message or a log that it would flood.
 
 Escaped are control characters, what ends a line, and what turns the direction of writing. Letters of all scripts,
 emoji and the joiners between them stay.
@@ -8,6 +8,7 @@ emoji and the joiners between them stay.
 from __future__ import annotations
 
 import re
+import reprlib
 from typing import Final
 
 _CONTROLS: Final = r"\x00-\x1f\x7f-\x9f"
@@ -18,6 +19,25 @@ _CONTROL: Final = re.compile(f"[{_CONTROLS}]")
 _NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 _IN_LINES: Final = re.compile(rf"(?!\r?\n|\t)[{_CONTROLS}{_OTHERS}]")
 _BESIDE_COLOURS: Final = re.compile(rf"(?!\r?\n|\t|\x1b\[[0-9;]*m)[{_CONTROLS}{_OTHERS}]")
+
+_SHOWN_CHARACTERS_MAX: Final = 200
+MESSAGE_CHARACTERS_MAX: Final = 4_000
+"""For `cut` of a whole message, which may name several things that users chose."""
+
+
+def cut(text: str, characters_max: int = _SHOWN_CHARACTERS_MAX) -> str:
+    """Text of any length for a message. Its middle goes: a path ends in the name, and a message in what to do."""
+    if len(text) <= characters_max:
+        return text
+    half = characters_max // 2
+    return f"{text[:half]}[... {len(text) - 2 * half:,} more characters ...]{text[-half:]}"
+
+
+def quoted(value: object) -> str:
+    """The `repr` of a value of any length and depth, for a message."""
+    if isinstance(value, int) and value.bit_length() > _SHOWN_CHARACTERS_MAX:  # Python refuses to print the longest.
+        return f"a number of {value.bit_length():,} bits"
+    return cut(reprlib.repr(value) if isinstance(value, (list, tuple, dict)) else repr(value))
 
 
 def on_a_line(text: str) -> str:

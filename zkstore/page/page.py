@@ -15,6 +15,7 @@ from zkstore.errors import (
     AuthFailedError,
     BadVersionError,
     ClientError,
+    IdentityLimitError,
     InvalidAclError,
     NoAuthError,
     NoChildrenForEphemeralsError,
@@ -51,6 +52,7 @@ _PAST: Final = frozenset(f"/api/{name}" for name in ("reach", "versions", "txns"
 _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
     (NoNodeError, 404),
     (NoAuthError, 403),
+    (IdentityLimitError, 400),
     (AuthFailedError, 403),
     (BadVersionError, 409),
     (NodeExistsError, 409),
@@ -248,6 +250,8 @@ def failed(error: Exception) -> Response:
 
 def _in_words(error: Exception) -> str:
     """What people understand without knowing ZooKeeper's codes."""
+    if isinstance(error, IdentityLimitError):
+        return f"the server did not accept this log-in: {error.reason}"
     words = _WORDS.get(type(error)) if isinstance(error, RequestError) else None
     path = getattr(error, "path", None)
     if isinstance(error, NoAuthError) and path is None:  # it is about the caller, not about a znode

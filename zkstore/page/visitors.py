@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -20,6 +20,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
 from zkstore.net.http.messages import Request
 from zkstore.net.locality import HOW_TO_PROVE
+from zkstore.replica.clients import identification
 from zkstore.replica.settings import ReplicaSettings
 
 _STAYS_S: Final = 12 * 3600.0
@@ -92,7 +93,7 @@ class Visitors:
         """The headers that set the visitor's cookie."""
         return request.set_cookie(self.cookie, visitor.token)
 
-    def prove(self, request: Request, log_in: LogIn) -> list[Identity]:
+    def prove(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
         """The identities that a log-in proves. Raises AuthFailedError."""
         settings = self._settings
         if settings is None:
@@ -103,13 +104,12 @@ class Visitors:
                 error.add_note(HOW_TO_PROVE)
                 raise error
             return [SUPER]
-        if log_in.scheme == "sasl" and settings.sasl is not None:
-            return settings.sasl.identities_of(log_in.user, log_in.password)
-        if log_in.scheme != "digest" or "digest" not in settings.acl_schemes or not log_in.user:
+        if log_in.scheme == "sasl":
+            return identification.prove_sasl_user(settings, log_in.user, log_in.password)
+        if log_in.scheme != "digest" or not log_in.user:
             raise AuthFailedError
         credential = f"{log_in.user}:{log_in.password}".encode()
-        peer = acls.ip_identity(request.acl_address)
-        return acls.authenticate("digest", credential, peer, settings.super_digest, settings.digest_algorithm)
+        return identification.prove(settings, "digest", credential, acls.ip_identity(request.acl_address))
 
     def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
         """An ACL with user:hash in place of user:password, which would let nobody in and tell the password."""

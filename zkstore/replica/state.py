@@ -136,7 +136,6 @@ class ReplicaState:
         "role",
         "send_early",
         "settings",
-        "super_digest",
         "syncs",
         "time_ms",
         "tracker",
@@ -162,7 +161,6 @@ class ReplicaState:
         self.now_ms = now_ms
         self.time_ms = time_ms
         self.frame_bytes_max = settings.frame_bytes_max
-        self.super_digest = settings.super_digest
         self.watches: Watches[Conversation] = Watches()
         self.mirrors = Mirrors(self)
         self.tracker = SessionTracker(settings.tick_ms)

@@ -69,7 +69,7 @@ class TerminalFormatter(logging.Formatter):
         if colour is not None:
             level = f"{colour}{level}{_PLAIN}"
         facts = "".join(f" {name}={value}" for name, value in _extra(record).items())
-        line = f"{time} {level} " + escaping.on_a_line(record.getMessage() + facts)
+        line = f"{time} {level} " + escaping.on_a_line(_message(record) + facts)
         if record.exc_info:
             line += "\n" + escaping.in_lines(self.formatException(record.exc_info))
         return line
@@ -92,7 +92,7 @@ class JsonFormatter(logging.Formatter):
             "time": time.replace("+00:00", "Z"),
             "level": record.levelname.lower(),
             "logger": record.name,
-            "message": record.getMessage(),
+            "message": _message(record),
             **_extra(record),
         }
         if record.exc_info:
@@ -101,5 +101,13 @@ class JsonFormatter(logging.Formatter):
         return priority + json.dumps(fields, default=str)
 
 
+def _message(record: logging.LogRecord) -> str:
+    return escaping.cut(record.getMessage(), escaping.MESSAGE_CHARACTERS_MAX)
+
+
 def _extra(record: logging.LogRecord) -> dict[str, Any]:
-    return {name: value for name, value in record.__dict__.items() if name not in _STANDARD_FIELDS}
+    return {
+        name: escaping.cut(value, escaping.MESSAGE_CHARACTERS_MAX) if isinstance(value, str) else value
+        for name, value in record.__dict__.items()
+        if name not in _STANDARD_FIELDS
+    }

@@ -18,7 +18,6 @@ from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model import quotas
 from zkstore.model.acl import SUPER, Identity
-from zkstore.model.distinguished_name import subject_of
 from zkstore.model.paths import ROOT
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
@@ -26,6 +25,7 @@ from zkstore.net.client_port import ClientPort
 from zkstore.net.connection import Connection
 from zkstore.net.listeners import ClientAuth
 from zkstore.net.traffic import Traffic
+from zkstore.replica.clients import identification
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConversationState
@@ -234,14 +234,13 @@ class ServerView:
         settings = self._replica.settings
         caller = acls.ip_identity(address)
         if scheme == "x509" and certificate is not None:
-            return [caller, *acls.x509_identities(subject_of(certificate), settings.x509_super_user)]
+            return [caller, *identification.prove_certificate(settings, certificate)]
         if scheme not in settings.acl_schemes:
             raise AuthFailedError
-        if scheme == "sasl" and settings.sasl is not None:
+        if scheme == "sasl":
             user, _, password = credential.decode("utf-8", "replace").partition(":")
-            return [caller, *settings.sasl.identities_of(user, password)]
-        proved = acls.authenticate(scheme, credential, caller, self._replica.super_digest, settings.digest_algorithm)
-        return [caller, *proved]
+            return [caller, *identification.prove_sasl_user(settings, user, password)]
+        return [caller, *identification.prove(settings, scheme, credential, caller)]
 
     def is_super(self, scheme: str, credential: bytes, address: str) -> bool:
         """Whether the credential is that of the user super. Raises AuthFailedError."""

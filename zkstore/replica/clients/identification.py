@@ -1,23 +1,60 @@
 """How a client proves who it is: auth packets, SASL exchanges, certificates; and whether that is enough to be served.
 
 Each of these adds identities to the conversation, which keeps them to its end; reads, writes and watches ask for them.
+Callers over HTTP prove theirs by `prove` and `prove_certificate`, too, so one set of bounds holds for every way in.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence
 
 from zkstore import limits
-from zkstore.errors import AuthFailedError, AuthRequiredError, ProtocolError
+from zkstore.errors import AuthFailedError, AuthRequiredError, IdentityLimitError, ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model import distinguished_name
 from zkstore.model.acl import Identity
+from zkstore.model.escaping import quoted
 from zkstore.replica.clients import events
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.sasl import Exchange
+from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.jute import Reader
 from zkstore.wire.records import AuthPacket, SaslPacket
+
+# --- what a credential proves, by whichever way it came ---------------------------------------------
+
+
+def prove(settings: ReplicaSettings, scheme: str, credential: bytes | None, peer: Identity) -> Sequence[Identity]:
+    """The identities that a credential of scheme digest or ip proves for a caller at `peer`. Raises AuthFailedError."""
+    if scheme == "digest" and "digest" not in settings.acl_schemes:
+        raise AuthFailedError
+    return _bounded(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
+
+
+def prove_sasl_user(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
+    """The identities of a SASL user that gives its password openly, as over HTTP. Raises AuthFailedError."""
+    if settings.sasl is None:
+        raise AuthFailedError
+    return _bounded(settings.sasl.identities_of(user, password))
+
+
+def prove_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
+    """The identities that a trusted certificate (DER) proves. Raises ProtocolError and IdentityLimitError."""
+    return _bounded(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
+
+
+def _bounded(identities: Sequence[Identity]) -> Sequence[Identity]:
+    """Raises IdentityLimitError for what the leader would not take: identities go there with each write."""
+    longest = max((len(identity.id) for identity in identities), default=0)
+    if longest > limits.PEER_TEXT_BYTES_MAX:
+        raise IdentityLimitError(f"an identity has {longest} characters; the limit is {limits.PEER_TEXT_BYTES_MAX}")
+    if len(identities) > limits.IDENTITIES_MAX:
+        raise IdentityLimitError(f"more than {limits.IDENTITIES_MAX} identities on one connection")
+    return identities
+
+
+# --- on a connection --------------------------------------------------------------------------------
 
 
 def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
@@ -31,26 +68,13 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
         _compare_ensemble(replica, conversation, xid, packet.credential or b"")
         return
     try:
-        if packet.scheme == "digest" and "digest" not in settings.acl_schemes:
-            raise AuthFailedError
-        proved = acls.authenticate(
-            packet.scheme or "",
-            packet.credential,
-            conversation.identities[0],
-            replica.super_digest,
-            settings.digest_algorithm,
-        )
+        proved = prove(settings, packet.scheme or "", packet.credential, conversation.identities[0])
+        identify(replica, conversation, proved)
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.answer(xid, 0, error.code, b"")
-        conversation.end(f"authentication by scheme {packet.scheme!r} failed")
+        conversation.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
-    excess = _excess(conversation, proved)
-    if excess is not None:
-        conversation.answer(xid, 0, AuthFailedError.code, b"")
-        conversation.end(f"authentication by scheme {packet.scheme!r} refused: {excess}")
-        return
-    identify(replica, conversation, proved)
     conversation.answer(xid, 0, 0, b"")
     events.release(replica, conversation)  # after the answer, which some clients expect as the very next frame
 
@@ -62,7 +86,8 @@ def _compare_ensemble(replica: ReplicaState, conversation: Conversation, xid: in
     is_wrong = is_compared and name.decode("utf-8", "replace") not in names
     replica.figures.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
     if is_wrong:
-        conversation.end(f"the client looks for an ensemble named {name!r}")  # An answer would keep it from the others.
+        # An answer would keep it from the others.
+        conversation.end(f"the client looks for an ensemble named {quoted(name)}")
         return
     conversation.answer(xid, 0, 0, b"")
 
@@ -84,6 +109,8 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
             conversation.sasl = settings.begin(token, replica.make_nonce())
         log_in = conversation.sasl
         answer = log_in.step(token)
+        if log_in.user is not None:
+            identify(replica, conversation, acls.sasl_identities(log_in.user, settings.super_users))
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.sasl = None
@@ -93,10 +120,8 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
             return
         code = AuthRequiredError.code if is_demanded else error.code
         conversation.answer(xid, 0, code, SaslPacket(None).encode())
-        conversation.end("authentication by sasl failed")
+        conversation.end(f"authentication by sasl {_outcome(error)}")
         return
-    if log_in.user is not None:
-        identify(replica, conversation, acls.sasl_identities(log_in.user, settings.super_users))
     conversation.answer(xid, 0, 0, SaslPacket(answer).encode())
     if log_in.user is not None:
         events.release(replica, conversation)
@@ -104,29 +129,21 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
 
 def recognise(replica: ReplicaState, conversation: Conversation, certificate: bytes) -> None:
     """The client has shown a certificate (DER) that is trusted. Raises ProtocolError if it is unreadable."""
-    subject = distinguished_name.subject_of(certificate)
-    proved = acls.x509_identities(subject, replica.settings.x509_super_user)
-    excess = _excess(conversation, proved)
-    if excess is not None:
-        raise ProtocolError(f"the certificate's subject is refused: {excess}")
-    identify(replica, conversation, proved)
+    try:
+        identify(replica, conversation, prove_certificate(replica.settings, certificate))
+    except IdentityLimitError as error:
+        raise ProtocolError(f"the certificate's subject is refused: {error.reason}") from None
 
 
 def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable[Identity]) -> None:
-    """Add identities that the client has proved; it keeps those it had."""
-    conversation.identities = tuple(dict.fromkeys([*conversation.identities, *proved]))
+    """Add identities that the client has proved; it keeps those it had. Raises IdentityLimitError, and adds none."""
+    conversation.identities = tuple(_bounded(list(dict.fromkeys([*conversation.identities, *proved]))))
     replica.role.identified(conversation)
     replica.mirrors.identified(conversation)
 
 
-def _excess(conversation: Conversation, proved: Collection[Identity]) -> str | None:
-    """Why a client cannot have these identities: they go to the leader with each write, which limits their length."""
-    longest = max(len(identity.id) for identity in proved)
-    if longest > limits.PEER_TEXT_BYTES_MAX:
-        return f"an identity has {longest} characters; the limit is {limits.PEER_TEXT_BYTES_MAX}"
-    if len({*conversation.identities, *proved}) > limits.IDENTITIES_MAX:
-        return f"more than {limits.IDENTITIES_MAX} identities on one connection"
-    return None
+def _outcome(error: AuthFailedError) -> str:
+    return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
 
 
 def has_proved_enough(replica: ReplicaState, conversation: Conversation) -> bool:
