@@ -26,12 +26,13 @@ which keeps it connected; `term`, on which `recipes/` build. `loops/` has what d
 
 from typing import TYPE_CHECKING
 
+from zkstore.client.acls import CREATOR_ACL, digest_acl
 from zkstore.client.hosts import Address
 from zkstore.client.session.state import SessionState
 from zkstore.client.transaction import Transaction
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import BarrierBrokenError, InvalidSettingError, LockLostError, LockTimeoutError
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import OPEN_ACL, READ_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.wire.opcodes import AddWatchMode
@@ -110,7 +111,9 @@ else:
 
 
 __all__ = [
+    "CREATOR_ACL",
     "OPEN_ACL",
+    "READ_ACL",
     "Acl",
     "AddWatchMode",
     "Address",
@@ -163,4 +166,5 @@ __all__ = [
     "connect_blocking",
     "dial_tcp",
     "dial_tls",
+    "digest_acl",
 ]

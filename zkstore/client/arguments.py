@@ -6,12 +6,13 @@ Later a mistake would only show in the session's own task, and end that, far fro
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import Final
 
 from zkstore.errors import ConfigError
-from zkstore.model.acl import Acl
+from zkstore.model.acl import OPEN_ACL, Acl
 
-_TIMEOUT_MS_MAX: Final = 0x7FFFFFFF
+_INT32_MAX: Final = 0x7FFFFFFF
 
 
 def data_of(given: object) -> bytes | None:
@@ -56,8 +57,8 @@ def check_timeout_ms(given: object) -> None:
     """Raises TypeError unless it is an int, and ConfigError if it is out of range."""
     if not isinstance(given, int):
         raise TypeError(f"timeout_ms is a whole number of milliseconds, not {given!r}")
-    if not 0 < given <= _TIMEOUT_MS_MAX:
-        raise ConfigError(f"timeout_ms={given}: give 1 to {_TIMEOUT_MS_MAX}")
+    if not 0 < given <= _INT32_MAX:
+        raise ConfigError(f"timeout_ms={given}: give 1 to {_INT32_MAX}")
 
 
 def check_wait_ms(given: object) -> None:
@@ -82,3 +83,29 @@ def check_acl(given: object) -> None:
     """Raises TypeError unless it is a tuple or list of Acl."""
     if not isinstance(given, tuple | list) or not all(isinstance(each, Acl) for each in given):
         raise TypeError(f"acl is a tuple of Acl, not {given!r}")
+
+
+def acl_of(given: Sequence[Acl] | None, default: tuple[Acl, ...] = OPEN_ACL) -> tuple[Acl, ...]:
+    """The ACL that was given, or the default. Raises TypeError unless each entry has perms, a scheme and an id."""
+    if given is None:
+        return default
+    if isinstance(given, Acl):
+        raise TypeError(f"acl is a list of entries, not one entry; write acl=[{given!r}]")
+    if not isinstance(given, tuple | list):
+        raise TypeError(f"acl is a list or tuple of Acl, not {given!r}")
+    return tuple(map(_acl_entry, given))
+
+
+def _acl_entry(given: object) -> Acl:
+    match given:
+        case (int(perms), str(scheme), str() | None as identity) if abs(perms) <= _INT32_MAX:
+            return Acl(perms, scheme, identity or "")
+    raise TypeError(f"an entry of an acl is as Acl(31, 'world', 'anyone'), not {given!r}")
+
+
+def check_connect_timeout_ms(given: object) -> None:
+    """Raises TypeError unless it is a number, and ConfigError unless it is above 0."""
+    if not isinstance(given, int | float) or isinstance(given, bool):
+        raise TypeError(f"connect_timeout_ms is a number of milliseconds, not {given!r}")
+    if not given > 0:
+        raise ConfigError(f"connect_timeout_ms={given}: give more than 0; with wait=False, opening does not wait")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import anyio
 
@@ -53,7 +53,7 @@ _ADD_WATCH_KINDS = {
 
 
 class Client(Operations):
-    """One session with an ensemble; made by `connect`, used inside its `async with`.
+    """One session with an ensemble; made by `connect`, used by `async with`, or by `open()` and `close()`.
 
         async with connect("127.0.0.1:2181") as client:
             await client.create("/workers/me", ephemeral=True)
@@ -64,48 +64,46 @@ class Client(Operations):
     """
 
     def __init__(
-        self, servers: hosts.ConnectString, session: Session, chroot: Chroot, connect_timeout_ms: float
+        self,
+        servers: hosts.ConnectString,
+        session: Session,
+        chroot: Chroot,
+        connect_timeout_ms: float,
+        acl: tuple[Acl, ...] = OPEN_ACL,
     ) -> None:
-        super().__init__(session, chroot, session.watches)
+        super().__init__(session, chroot, session.watches, acl)
         self._servers = servers
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
         self._term: tuple[Lifetime, Term] | None = None
 
+    def __repr__(self) -> str:
+        return f"<Client of {self._servers}, {self.state.value}>"
+
     # --- life -------------------------------------------------------------------------------------
 
-    async def __aenter__(self) -> Client:
-        if self._session.is_started:
-            raise RuntimeError("this client was used before, and a session is not opened again; call connect() again")
-        self._session.start()
-        try:
-            await self._first_connection()
-        except BaseException:
-            await self._session.shut_down(waits_for_tasks=True)
-            raise
+    async def open(self) -> Self:
+        """Connect, as `async with` does. Raises ConnectionLossError or AuthFailedError. Call `close` at the end.
+
+        client = await connect("127.0.0.1:2181").open()
+        """
+        await self._session.open(self._connect_timeout_ms)
         return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        await self._session.shut_down(waits_for_tasks=True)
-
-    async def _first_connection(self) -> None:
-        with anyio.move_on_after(self._connect_timeout_ms / 1000):
-            await self._session.wait_connected()
-            return
-        names = ",".join(map(str, self._servers.addresses))
-        raise ConnectionLossError(
-            f"cannot connect to {names} within {self._connect_timeout_ms:.0f} ms ({self._session.failure}); "
-            "check the address, that the server runs, and that it has a quorum"
-        )
 
     async def close(self) -> None:
         """End the session now; every later call raises SessionLostError.
 
         await client.close()
         """
-        await self._session.shut_down(waits_for_tasks=False)
+        await self._session.shut_down()
+
+    async def __aenter__(self) -> Self:
+        return await self.open()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
 
     async def term(self) -> Term:
         """The life of the present session; it waits until there is one.
@@ -118,7 +116,7 @@ class Client(Operations):
         """
         life = await self._session.live()
         if self._term is None or self._term[0] is not life:
-            self._term = life, Term(self._session, life, self._chroot)
+            self._term = life, Term(self._session, life, self._chroot, self._acl)
         return self._term[1]
 
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None:
@@ -198,7 +196,7 @@ class Client(Operations):
         *,
         name: str = "",
         timeout_ms: float | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
         naming: Naming = "kazoo",
     ) -> Lock:
         """A fair lock. If you lose it, the body is cancelled and the block raises LockLostError.
@@ -210,10 +208,10 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Lock
 
-        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=acl, naming=naming)
+        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), naming=naming)
 
     def read_lock(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: tuple[Acl, ...] = OPEN_ACL
+        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
     ) -> ReadLock:
         """A lock that readers share.
 
@@ -224,10 +222,10 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import ReadLock
 
-        return ReadLock(self, path, name=name, timeout_ms=timeout_ms, acl=acl)
+        return ReadLock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def write_lock(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: tuple[Acl, ...] = OPEN_ACL
+        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
     ) -> Lock:
         """The writer's side of `read_lock`.
 
@@ -238,7 +236,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Lock
 
-        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=acl)
+        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def semaphore(
         self,
@@ -247,7 +245,7 @@ class Client(Operations):
         *,
         name: str = "",
         timeout_ms: float | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
     ) -> Semaphore:
         """A fair lock with up to `leases` holders at a time.
 
@@ -258,10 +256,10 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Semaphore
 
-        return Semaphore(self, path, leases, name=name, timeout_ms=timeout_ms, acl=acl)
+        return Semaphore(self, path, leases, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def election(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: tuple[Acl, ...] = OPEN_ACL
+        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
     ) -> Election:
         """An election: the body runs while you lead.
 
@@ -272,7 +270,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Election
 
-        return Election(self, path, name=name, timeout_ms=timeout_ms, acl=acl)
+        return Election(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def mirror(self, path: str) -> Mirror:
         """A live copy of `path` and all below it, for `async with`; see `Mirror`.
@@ -292,7 +290,7 @@ class Client(Operations):
         *,
         default: T,
         validate: Callable[[T], object] | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
     ) -> LiveSetting[T]:
         """The value of one znode, live and with a type, for `async with`; see `LiveSetting`.
 
@@ -303,7 +301,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.setting import LiveSetting
 
-        return LiveSetting(self, self._session, self._chroot, path, type, default, validate, acl)
+        return LiveSetting(self, self._session, self._chroot, path, type, default, validate, self._acl_of(acl))
 
     def register(
         self,
@@ -312,7 +310,7 @@ class Client(Operations):
         *,
         sequential: bool = False,
         timeout_ms: float | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
     ) -> Registration:
         """An ephemeral znode that is there again after a lost session or a deletion, and never twice.
 
@@ -323,7 +321,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.registration import Registration
 
-        return Registration(self, path, data, sequential=sequential, timeout_ms=timeout_ms, acl=acl)
+        return Registration(self, path, data, sequential=sequential, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def group(self, path: str) -> Group:
         """The members of a group and their data, kept up to date.
@@ -349,7 +347,7 @@ class Client(Operations):
         format: str = "serverset",
         name: str | None = None,
         timeout_ms: float | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
     ) -> Announcement:
         """Announce an instance of the service at `path`, in the format `serverset`, `curator` or `nerve`.
 
@@ -360,7 +358,9 @@ class Client(Operations):
         """
         from zkstore.client.recipes.groups import Announcement
 
-        return Announcement(self, path, host, port, endpoints, metadata, shard, format, name, timeout_ms, acl)
+        return Announcement(
+            self, path, host, port, endpoints, metadata, shard, format, name, timeout_ms, self._acl_of(acl)
+        )
 
     def discover(self, path: str, *, alive_only: bool = True) -> LiveService:
         """The instances of the service at `path`, kept up to date.
@@ -374,7 +374,7 @@ class Client(Operations):
 
         return LiveService(self.mirror(path), alive_only=alive_only)
 
-    def queue(self, path: str, *, tries_max: int | None = 5, acl: tuple[Acl, ...] = OPEN_ACL) -> Queue:
+    def queue(self, path: str, *, tries_max: int | None = 5, acl: Sequence[Acl] | None = None) -> Queue:
         """A queue whose items come back unless their consumer finishes them; see `Queue`.
 
         async with client.queue("/jobs").take() as item:
@@ -382,28 +382,28 @@ class Client(Operations):
         """
         from zkstore.client.recipes.queue import Queue
 
-        return Queue(self, path, tries_max=tries_max, acl=acl)
+        return Queue(self, path, tries_max=tries_max, acl=self._acl_of(acl))
 
-    def counter(self, path: str, *, acl: tuple[Acl, ...] = OPEN_ACL) -> Counter:
+    def counter(self, path: str, *, acl: Sequence[Acl] | None = None) -> Counter:
         """A whole number to which each addition is applied once; see `Counter`.
 
         number = await client.counter("/invoices/last").add(1)
         """
         from zkstore.client.recipes.counter import Counter
 
-        return Counter(self, path, acl)
+        return Counter(self, path, self._acl_of(acl))
 
-    def barrier(self, path: str, *, acl: tuple[Acl, ...] = OPEN_ACL) -> Barrier:
+    def barrier(self, path: str, *, acl: Sequence[Acl] | None = None) -> Barrier:
         """A gate that is set and lifted; see `Barrier`.
 
         await client.barrier("/migration").wait()
         """
         from zkstore.client.recipes.barrier import Barrier
 
-        return Barrier(self, path, acl=acl)
+        return Barrier(self, path, acl=self._acl_of(acl))
 
     def double_barrier(
-        self, path: str, count: int, *, timeout_ms: float | None = None, acl: tuple[Acl, ...] = OPEN_ACL
+        self, path: str, count: int, *, timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
     ) -> DoubleBarrier:
         """One of `count` members that begin together and end together; see `DoubleBarrier`.
 
@@ -412,10 +412,10 @@ class Client(Operations):
         """
         from zkstore.client.recipes.barrier import DoubleBarrier
 
-        return DoubleBarrier(self, path, count, timeout_ms=timeout_ms, acl=acl)
+        return DoubleBarrier(self, path, count, timeout_ms=timeout_ms, acl=self._acl_of(acl))
 
     def partitioner(
-        self, path: str, partitions: int | Iterable[str | int], *, name: str = "", acl: tuple[Acl, ...] = OPEN_ACL
+        self, path: str, partitions: int | Iterable[str | int], *, name: str = "", acl: Sequence[Acl] | None = None
     ) -> Partitioner:
         """Partitions that are shared evenly among members, each held by one at a time; see `Partitioner`.
 
@@ -423,7 +423,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.partitioner import Partitioner
 
-        return Partitioner(self, path, partitions, name=name, acl=acl)
+        return Partitioner(self, path, partitions, name=name, acl=self._acl_of(acl))
 
     # --- watches ----------------------------------------------------------------------------------
 
@@ -512,6 +512,8 @@ def connect(
     rng: random.Random | None = None,
     renew_session: bool | None = None,
     ping_thread: bool = False,
+    acl: Sequence[Acl] | None = None,
+    wait: bool = True,
 ) -> Client:
     """A client of `servers` ("host:port,host:port/chroot"), for `async with`, which waits for the first connection.
 
@@ -523,6 +525,11 @@ def connect(
     have lost their quorum, too, until one is found that has not. `dial` opens the byte stream: `dial_tls(context)` for
     TLS. Raises ConfigError.
 
+    `acl` is for each znode that you or a recipe create without one; by default everybody may do everything.
+
+    With `wait=False`, entering returns at once and the client connects in the background, so a program can start while
+    the servers are down. A request that gets no connection within `connect_timeout_ms` raises ConnectionLossError.
+
     `renew_session` says what happens when no server has answered for nearly the timeout. True: the client gives the
     session up, ends its requests and watches with SessionLostError, and opens a new one. False: the client ends for
     good. None: it waits for a server to say whether the session lives, until you use a recipe; then it is as True.
@@ -533,6 +540,8 @@ def connect(
     arguments.check_servers(servers)
     parsed = hosts.parse(servers)
     arguments.check_timeout_ms(timeout_ms)
+    if connect_timeout_ms is not None:
+        arguments.check_connect_timeout_ms(connect_timeout_ms)
     identities = list(auth)
     for identity in identities:
         arguments.check_identity(identity)
@@ -547,5 +556,6 @@ def connect(
         watches=WatchTable(chroot.to_user),
         renews=renew_session,
         has_ping_thread=ping_thread,
+        waits=wait,
     )
-    return Client(parsed, session, chroot, timeout_ms if connect_timeout_ms is None else connect_timeout_ms)
+    return Client(parsed, session, chroot, connect_timeout_ms or timeout_ms, arguments.acl_of(acl))

@@ -33,6 +33,9 @@ class ConnectString(NamedTuple):
     addresses: tuple[Address, ...]
     chroot: str
 
+    def __str__(self) -> str:
+        return ",".join(map(str, self.addresses)) + self.chroot
+
 
 def parse(text: str) -> ConnectString:
     """Read a connect string; a host without port means 2181. Raises ConfigError and says what is wrong.

@@ -65,10 +65,19 @@ class Operations:
     when the connection broke under way, and SessionLostError once the session is gone.
     """
 
-    def __init__(self, carrier: Carrier, chroot: Chroot, watches: WatchTable) -> None:
+    def __init__(self, carrier: Carrier, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
         self._carrier = carrier
         self._chroot = chroot
         self._watches = watches
+        self._acl = acl
+
+    @property
+    def acl(self) -> tuple[Acl, ...]:
+        """The ACL of new znodes for which you give none; `connect` sets it."""
+        return self._acl
+
+    def _acl_of(self, given: Sequence[Acl] | None) -> tuple[Acl, ...]:
+        return arguments.acl_of(given, self._acl)
 
     @property
     def history(self) -> History:
@@ -87,7 +96,7 @@ class Operations:
         path: str,
         data: bytes | None = b"",
         *,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -101,7 +110,7 @@ class Operations:
             self._chroot,
             path,
             data,
-            acl,
+            self._acl_of(acl),
             ephemeral=ephemeral,
             sequential=sequential,
             container=container,
@@ -115,7 +124,7 @@ class Operations:
         path: str,
         data: bytes | None = b"",
         *,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -126,7 +135,7 @@ class Operations:
         path, stat = await client.create_with_stat("/jobs/job-", sequential=True)
         """
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
-        op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
+        op = create_operation(self._chroot, path, data, self._acl_of(acl), ttl_ms=ttl_ms, **kinds)
         is_plain, body = op.opcode == Opcode.CREATE, op.request.encode()
         try:
             response = await self._ask(Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
@@ -141,7 +150,7 @@ class Operations:
             raise NoNodeError(created)
         return created, stat
 
-    async def ensure_path(self, path: str, *, container: bool = False, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
+    async def ensure_path(self, path: str, *, container: bool = False, acl: Sequence[Acl] | None = None) -> None:
         """Create `path` and the znodes above it, the chroot included, unless they exist.
 
             await client.ensure_path("/services/web")
@@ -150,13 +159,13 @@ class Operations:
         containers gets plain znodes.
         """
         whole = self._chroot.to_server(path).decode()
-        outside = Operations(self._carrier, Chroot(""), self._watches)
+        outside = Operations(self._carrier, Chroot(""), self._watches, self._acl_of(acl))
         missing = [] if whole == "/" or await outside.exists(whole) else [whole]
         while missing:
             each = missing[-1]
             is_container = container and len(each) > len(self._chroot.prefix)
             try:
-                await outside.create(each, acl=acl, container=is_container)
+                await outside.create(each, container=is_container)
             except NodeExistsError:
                 pass
             except NoNodeError:
@@ -188,12 +197,12 @@ class Operations:
         request = DeleteRequest(self._chroot.to_server(path), version)
         await self._ask(Opcode.DELETE, request.encode(), path, nothing)
 
-    async def set_acl(self, path: str, acl: tuple[Acl, ...], *, version: int = -1) -> Stat:
+    async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
         """Replace a znode's ACL, if its `aversion` is `version` (-1: any).
 
         await client.set_acl("/settings", OPEN_ACL)
         """
-        request = SetAclRequest(self._chroot.to_server(path), acl, version)
+        request = SetAclRequest(self._chroot.to_server(path), arguments.acl_of(acl, ()), version)
         return (await self._ask(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
 
     def transaction(self) -> Transaction:
@@ -201,7 +210,7 @@ class Operations:
 
         await client.transaction().delete("/todo/7").create("/done/7").commit()
         """
-        return Transaction(self._carrier, self._chroot)
+        return Transaction(self._carrier, self._chroot, self._acl)
 
     # --- reads ------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from zkstore.client.operations import Operations
 from zkstore.client.session.deadline import PROBE, Lifetime
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.errors import ConnectionLossError
+from zkstore.model.acl import OPEN_ACL, Acl
 
 if TYPE_CHECKING:
     from zkstore.client.chroot import Chroot
@@ -51,11 +52,11 @@ class Term:
         client: operations that are sent only within this session. After its end they raise SessionLostError.
     """
 
-    def __init__(self, session: Session, life: Lifetime, chroot: Chroot) -> None:
+    def __init__(self, session: Session, life: Lifetime, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
         self._session = session
         self._life = life
         self.session_id = life.session_id
-        self.client = Operations(_WithinLife(session, life), chroot, session.watches)
+        self.client = Operations(_WithinLife(session, life), chroot, session.watches, acl)
 
     @property
     def time_left_s(self) -> float:

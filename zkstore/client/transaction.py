@@ -84,9 +84,10 @@ class Transaction:
     results = await transaction.commit()
     """
 
-    def __init__(self, session: Carrier, chroot: Chroot) -> None:
+    def __init__(self, session: Carrier, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
         self._session = session
         self._chroot = chroot
+        self._acl = acl
         self._ops: list[Op] = []
         self._paths: list[str] = []
 
@@ -98,7 +99,7 @@ class Transaction:
         path: str,
         data: bytes | None = b"",
         *,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -109,7 +110,7 @@ class Transaction:
             self._chroot,
             path,
             data,
-            acl,
+            arguments.acl_of(acl, self._acl),
             ephemeral=ephemeral,
             sequential=sequential,
             container=container,

@@ -18,7 +18,9 @@ import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, Protocol
 
 import anyio
@@ -65,6 +67,8 @@ would be dialled in a busy loop."""
 
 _EARLY_S: Final = 1e-6
 _IDLE_S: Final = float("inf")
+_FOREVER_MS: Final = 1e15
+_LONG_AGO_S: Final = float("-inf")
 _LOOK_RELIED_ON_S: Final = 0.1
 """A loop's timers stand still while the machine sleeps, so a holder looks at the deadline this often. Others see it
 with their next ping: a thousand threads that all wake so often would starve each other of the interpreter."""
@@ -95,6 +99,8 @@ _LATER_OPCODES: Final = frozenset(
 _NEVER_ALONE: Final = frozenset({Opcode.REMOVE_WATCHES})
 """Callers send it together with the read that sets the next watch."""
 
+_is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
+
 _forks = 0
 
 
@@ -120,7 +126,19 @@ class Follower(Protocol):
 class _Call:
     """One request from its line to its answer."""
 
-    __slots__ = ("connection", "done", "failure", "frame", "life", "on_reply", "opcode", "reply", "sent_s", "xid")
+    __slots__ = (
+        "connection",
+        "done",
+        "failure",
+        "frame",
+        "life",
+        "on_reply",
+        "opcode",
+        "reply",
+        "sent_s",
+        "since_s",
+        "xid",
+    )
 
     reply: Reply
     sent_s: float
@@ -136,6 +154,7 @@ class _Call:
         self.connection: int | None = None  # the only one on which it makes sense
         self.life: Lifetime | None = None  # likewise
         self.failure: _Failure | None = None
+        self.since_s = _LONG_AGO_S  # when it was made, if there was no connection then
 
     def answer(self, code: int, body: Reader) -> None:
         self.reply = Reply(code, body)
@@ -166,6 +185,7 @@ class Session:
         watches: WatchTable,
         renews: bool | None = None,
         has_ping_thread: bool = False,
+        waits: bool = True,
     ) -> None:
         self.state = SessionState.CONNECTING
         self.session_id = 0
@@ -178,6 +198,8 @@ class Session:
         self.followers: dict[int, Follower] = {}  # by the number of their stream
         self.life: Lifetime | None = None
         self.is_started = False
+        self.waits = waits  # False: opening does not wait for a connection, and requests do so only for a while
+        self._connect_timeout_ms = 0.0
         self._renews = renews  # None: the deadline is not enforced
         self._has_terms = self._is_closing = False
         self._has_ping_thread = has_ping_thread
@@ -188,6 +210,7 @@ class Session:
         self._dial = dial
         self._rng = rng
         self._addresses = list(addresses)
+        self._names = ",".join(map(str, self._addresses))
         self._rng.shuffle(self._addresses)
         self._password = bytes(PASSWORD_BYTES)
         self._seen_writable = False
@@ -203,6 +226,7 @@ class Session:
         self._is_ping_due = False
         self._probe: _Call | None = None
         self._probed_s = self._sent_s = self._received_s = self._look_s = 0.0
+        self._lost_s = _LONG_AGO_S  # when the last connection ended
         self._sender: Latch | None = None
         self._timer: Latch | None = None
         self._visit_scope: anyio.CancelScope | None = None
@@ -212,11 +236,20 @@ class Session:
 
     # --- for the client ---------------------------------------------------------------------------
 
-    def start(self) -> None:
-        """Begin to connect, in the caller's loop."""
+    async def open(self, connect_timeout_ms: float) -> None:
+        """Begin to connect, in the caller's loop, and wait for the first connection if this session `waits`."""
+        if self.is_started or self._ended is not None:
+            raise RuntimeError("this client was used before, and a session is not opened again; call connect() again")
+        self._connect_timeout_ms = min(connect_timeout_ms, _FOREVER_MS)
         self._loop, self._forks, self.is_started = loops.current(), _forks, True
         self.spawn(self._run)
         self.spawn(self._keep_time)
+        if self.waits:
+            try:
+                await self.wait_connected_in_time()
+            except BaseException:
+                await self.shut_down()
+                raise
 
     @property
     def is_forked(self) -> bool:
@@ -226,7 +259,9 @@ class Session:
     def check_home(self) -> None:
         """Raises RuntimeError unless the caller runs in the session's process and loop."""
         if not self.is_started:
-            raise RuntimeError("this client is not connected; write `async with connect(...) as client:`")
+            raise RuntimeError(
+                "this client is not connected; write `async with connect(...) as client:`, or await open()"
+            )
         if self.is_forked:
             raise RuntimeError("this client was opened before a fork and belongs to the parent; call connect() again")
         if not self._loop.is_current():
@@ -239,6 +274,7 @@ class Session:
         """A task that is cancelled when the session ends. The failure of a vital one ends the session."""
 
         async def run() -> None:
+            _is_own_task.set(True)
             try:
                 await function()
             except Exception as error:  # noqa: BLE001
@@ -316,6 +352,10 @@ class Session:
         self._waiting[call] = None
         if self._sender is not None:
             self._wake_sender()
+        if self.server is None and not self.waits:
+            call.since_s = self._loop.now()
+            if len(self._waiting) == 1:
+                release(self._timer)
         return call
 
     def _wake_sender(self) -> None:
@@ -398,6 +438,19 @@ class Session:
         assert self._ended is not None
         raise self._ended()
 
+    async def wait_connected_in_time(self) -> None:
+        """As `wait_connected`, but raise ConnectionLossError after `connect_timeout_ms`."""
+        with anyio.move_on_after(self._connect_timeout_ms / 1000):
+            await self.wait_connected()
+            return
+        raise self._no_connection()
+
+    def _no_connection(self) -> ConnectionLossError:
+        return ConnectionLossError(
+            f"cannot connect to {self._names} within {self._connect_timeout_ms:.0f} ms ({self.failure}); "
+            "check the address, that the server runs, and that it has a quorum"
+        )
+
     async def close(self) -> None:
         """End the session, on the server too if one is connected; without one it lives there until it expires.
 
@@ -413,20 +466,21 @@ class Session:
         finally:
             self._end_closed()
 
-    async def shut_down(self, *, waits_for_tasks: bool) -> None:
+    async def shut_down(self) -> None:
         """Close in a task of its own: neither a cancellation nor Ctrl-C keeps the session open."""
         if self.is_forked:  # the session is the parent's
             return
         if not self.is_started:
             self._end_closed()
             return
+        waits_for_tasks = not _is_own_task.get()  # or it would wait for itself
 
         async def close() -> None:
             await self.close()
             while waits_for_tasks and self._tasks:
                 await self._tasks.pop().join()
 
-        if self._ended is None or waits_for_tasks:
+        if self._ended is None or (waits_for_tasks and self._loop.is_current()):
             self.check_home()
             await Task(self._loop, close).join()
 
@@ -476,9 +530,16 @@ class Session:
 
     def _hang_up(self, why: str) -> None:
         """Leave the server. Nothing more is sent to it or taken from it."""
-        self.failure, self.server = why, None
+        self.failure = why
+        self._note_no_server()
         if self._visit_scope is not None:
             self._visit_scope.cancel()
+
+    def _note_no_server(self) -> None:
+        if self.server is not None:
+            self.server, self._lost_s = None, self._loop.now()
+            if not self.waits:
+                release(self._timer)
 
     # --- the clock --------------------------------------------------------------------------------
 
@@ -497,8 +558,9 @@ class Session:
         loop = self._loop
         while True:
             self.heed_deadline()
+            server = self.server
             for at_s, act in self._plans():
-                if at_s <= loop.now() + _EARLY_S and self.server is not None:
+                if at_s <= loop.now() + _EARLY_S and self.server is server:
                     act()
             wait_s, self._timer = self._wait_s(), loop.latch()
             self._look_s = loop.now() + wait_s
@@ -527,9 +589,11 @@ class Session:
         return max(_EARLY_S, min(times, default=now_s + _IDLE_S) - now_s)
 
     def _plans(self) -> list[tuple[float, Callable[[], None]]]:
-        """What is to be done on this connection, and when, unless something happens before."""
+        """What is to be done, and when, unless something happens before."""
         if self.server is None or self.life is None:
-            return []
+            if self.waits or not self._waiting:
+                return []
+            return [(self._overdue_s(next(iter(self._waiting))), self._fail_overdue)]
         heartbeat, deadline = Heartbeat.of(self.timeout_ms), self.life.deadline
         probe_s = deadline.timeout_s * PROBE
         plans: list[tuple[float, Callable[[], None]]] = [
@@ -545,6 +609,15 @@ class Session:
         ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_terms else heartbeat.ping_s
         plans.append((self._sent_s + ping_s, self._send_ping))
         return plans
+
+    def _overdue_s(self, call: _Call) -> float:
+        return max(call.since_s, self._lost_s) + self._connect_timeout_ms / 1000
+
+    def _fail_overdue(self) -> None:
+        now_s = self._loop.now() + _EARLY_S
+        for call in list(takewhile(lambda call: self._overdue_s(call) <= now_s, self._waiting)):
+            del self._waiting[call]
+            call.fail(self._no_connection)
 
     def _send_ping(self) -> None:
         self._is_ping_due, self._sent_s = True, self._loop.now()
@@ -697,7 +770,7 @@ class Session:
         finally:
             lost = f"lost the connection to {server}: {self.failure}"
             self._fail_sent(lambda call: partial(loss_of, call.frame, lost))
-            self.server = None
+            self._note_no_server()
             if self.state.is_connected:
                 self._enter(SessionState.SUSPENDED)
             for helper in helpers:

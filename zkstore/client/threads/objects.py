@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import threading
-from collections.abc import Callable, ItemsView, Iterable, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Mapping, Sequence, ValuesView
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Any, NoReturn, Self, TypeVar
@@ -42,7 +42,7 @@ from zkstore.client.threads.loop import (
 from zkstore.client.threads.twins import BlockTwin, OwnBlockTwin, Shown, Twin, asks, chains, gives, waits, yields
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, SessionLostError
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import Acl
 from zkstore.wire.opcodes import AddWatchMode
 
 T = TypeVar("T")
@@ -418,6 +418,7 @@ class BlockingClient(Twin[Client]):
     time_limit = staticmethod(time_limit)
 
     state = Shown[SessionState]()
+    acl = Shown[tuple[Acl, ...]]()
     session_id = Shown[int]()
     timeout_ms = Shown[int]()
     server = Shown[Address | None]()
@@ -472,7 +473,7 @@ class BlockingClient(Twin[Client]):
         *,
         default: T,
         validate: Callable[[T], object] | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
     ) -> BlockingLiveSetting[T]:
         """The value of one znode, live and with a type, for `with`; see `Client.setting`."""
         inner = self._loop.look(lambda: self._inner.setting(path, type, default=default, validate=validate, acl=acl))
@@ -502,6 +503,8 @@ def connect_blocking(
     dial: StreamDialler = dial_tcp,
     rng: random.Random | None = None,
     renew_session: bool | None = True,
+    acl: Sequence[Acl] | None = None,
+    wait: bool = True,
 ) -> BlockingClient:
     """A client for threads, with the arguments of `connect`. Use it by `with`, or by `open()` and `close()`.
 
@@ -520,5 +523,7 @@ def connect_blocking(
         dial=dial,
         rng=rng,
         renew_session=renew_session,
+        acl=acl,
+        wait=wait,
     )
     return BlockingClient(LoopThread(), client)

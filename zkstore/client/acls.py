@@ -1,0 +1,32 @@
+"""ACLs as users write them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.errors import ConfigError
+from zkstore.model import acl
+from zkstore.model.acl import Acl
+
+CREATOR_ACL: Final = (Acl(acl.ALL, "auth", ""),)
+
+_PERMS: Final = {"c": acl.CREATE, "d": acl.DELETE, "r": acl.READ, "w": acl.WRITE, "a": acl.ADMIN}
+
+
+def digest_acl(
+    user: str, password: str, perms: str = "cdrwa", *, algorithm: str = acl.DIGEST_ALGORITHM
+) -> tuple[Acl, ...]:
+    """An ACL for the client that logs in with `auth=[("digest", b"user:password")]`. Join several with `+`.
+
+        await client.create("/plan", acl=digest_acl("alice", "secret") + digest_acl("bob", "other", "r"))
+
+    `perms` has letters for create, delete, read, write and admin. `algorithm` is hashlib's name of the servers' hash.
+    """
+    if not all(isinstance(each, str) for each in (user, password, perms)):
+        raise TypeError("digest_acl takes the user, the password and the permissions as str")
+    if not user or ":" in user:
+        raise ConfigError("digest_acl: the user needs a name without a colon; give the password separately")
+    if not perms or not set(perms) <= _PERMS.keys():
+        raise ConfigError(f"perms={perms!r}: give letters of 'cdrwa' (create, delete, read, write, admin)")
+    digest = acl.digest_id(f"{user}:{password}".encode(), algorithm)
+    return (Acl(sum(_PERMS[letter] for letter in set(perms)), "digest", digest),)
