@@ -198,6 +198,7 @@ class Client(Operations):
         timeout_ms: float | None = None,
         acl: Sequence[Acl] | None = None,
         naming: Naming = "kazoo",
+        cleanup: bool = False,
     ) -> Lock:
         """A fair lock. If you lose it, the body is cancelled and the block raises LockLostError.
 
@@ -208,10 +209,16 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Lock
 
-        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), naming=naming)
+        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), naming=naming, cleanup=cleanup)
 
     def read_lock(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
+        self,
+        path: str,
+        *,
+        name: str = "",
+        timeout_ms: float | None = None,
+        acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> ReadLock:
         """A lock that readers share.
 
@@ -222,10 +229,16 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import ReadLock
 
-        return ReadLock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return ReadLock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def write_lock(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
+        self,
+        path: str,
+        *,
+        name: str = "",
+        timeout_ms: float | None = None,
+        acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> Lock:
         """The writer's side of `read_lock`.
 
@@ -236,7 +249,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Lock
 
-        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def semaphore(
         self,
@@ -246,6 +259,7 @@ class Client(Operations):
         name: str = "",
         timeout_ms: float | None = None,
         acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> Semaphore:
         """A fair lock with up to `leases` holders at a time.
 
@@ -256,10 +270,16 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Semaphore
 
-        return Semaphore(self, path, leases, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return Semaphore(self, path, leases, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def election(
-        self, path: str, *, name: str = "", timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
+        self,
+        path: str,
+        *,
+        name: str = "",
+        timeout_ms: float | None = None,
+        acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> Election:
         """An election: the body runs while you lead.
 
@@ -270,7 +290,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.lock import Election
 
-        return Election(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return Election(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def mirror(self, path: str) -> Mirror:
         """A live copy of `path` and all below it, for `async with`; see `Mirror`.
@@ -311,6 +331,7 @@ class Client(Operations):
         sequential: bool = False,
         timeout_ms: float | None = None,
         acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> Registration:
         """An ephemeral znode that is there again after a lost session or a deletion, and never twice.
 
@@ -321,7 +342,9 @@ class Client(Operations):
         """
         from zkstore.client.recipes.registration import Registration
 
-        return Registration(self, path, data, sequential=sequential, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return Registration(
+            self, path, data, sequential=sequential, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup
+        )
 
     def group(self, path: str) -> Group:
         """The members of a group and their data, kept up to date.
@@ -403,7 +426,13 @@ class Client(Operations):
         return Barrier(self, path, acl=self._acl_of(acl))
 
     def double_barrier(
-        self, path: str, count: int, *, timeout_ms: float | None = None, acl: Sequence[Acl] | None = None
+        self,
+        path: str,
+        count: int,
+        *,
+        timeout_ms: float | None = None,
+        acl: Sequence[Acl] | None = None,
+        cleanup: bool = False,
     ) -> DoubleBarrier:
         """One of `count` members that begin together and end together; see `DoubleBarrier`.
 
@@ -412,7 +441,7 @@ class Client(Operations):
         """
         from zkstore.client.recipes.barrier import DoubleBarrier
 
-        return DoubleBarrier(self, path, count, timeout_ms=timeout_ms, acl=self._acl_of(acl))
+        return DoubleBarrier(self, path, count, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def partitioner(
         self, path: str, partitions: int | Iterable[str | int], *, name: str = "", acl: Sequence[Acl] | None = None

@@ -158,14 +158,19 @@ class Operations:
         With `container`, the server deletes those below the chroot once their last child is gone. A server without
         containers gets plain znodes.
         """
+        checked = self._acl_of(acl)
+        await self._make_path(path, lambda _: checked, container)
+
+    async def _make_path(self, path: str, acl_for: Callable[[str], tuple[Acl, ...]], container: bool) -> None:
+        """`acl_for` gets the server's path of each znode that is missing."""
         whole = self._chroot.to_server(path).decode()
-        outside = Operations(self._carrier, Chroot(""), self._watches, self._acl_of(acl))
+        outside = Operations(self._carrier, Chroot(""), self._watches)
         missing = [] if whole == "/" or await outside.exists(whole) else [whole]
         while missing:
             each = missing[-1]
             is_container = container and len(each) > len(self._chroot.prefix)
             try:
-                await outside.create(each, container=is_container)
+                await outside.create(each, acl=acl_for(each), container=is_container)
             except NodeExistsError:
                 pass
             except NoNodeError:

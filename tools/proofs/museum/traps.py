@@ -121,12 +121,12 @@ def releases_unshielded(patches: Patches) -> None:
 
 @trap("a lock's parents stay for ever", "kazoo 334, 563", {"nothing left"}, children_created=0)
 def keeps_parents(patches: Patches) -> None:
-    """The parents were plain znodes. Each path that had ever been locked stayed in the tree."""
+    """The parents were plain znodes. Each path that had ever been locked stayed, with no way to opt out."""
 
-    async def ensure_path(self: Operations, path: str, **options: Any) -> None:
-        await original(self, path, **options | {"container": False})
+    async def make_path(self: Operations, path: str, acl_of: object, container: bool) -> None:
+        await original(self, path, acl_of, False)
 
-    original = patches.set(Operations, "ensure_path", ensure_path)
+    original = patches.set(Operations, "_make_path", make_path)
 
 
 # --- the line -------------------------------------------------------------------------------------

@@ -188,12 +188,12 @@ class ContendingProgram(Program):
         is_shared = recipe == "read-write lock" and self.random.random() < 0.6
         lock: Lock
         if recipe == "election":
-            lock = client.election(path, name=self.name)
+            lock = client.election(path, name=self.name, cleanup=True)
         elif recipe == "semaphore":
-            lock = client.semaphore(path, _LEASES, name=self.name, timeout_ms=timeout_ms)
+            lock = client.semaphore(path, _LEASES, name=self.name, timeout_ms=timeout_ms, cleanup=True)
         else:
             make = client.read_lock if is_shared else client.lock if recipe == "lock" else client.write_lock
-            lock = make(path, name=self.name, timeout_ms=timeout_ms)
+            lock = make(path, name=self.name, timeout_ms=timeout_ms, cleanup=True)
         try:
             if isinstance(lock, Election):
                 await lock.run(partial(self._hold, is_shared=False))

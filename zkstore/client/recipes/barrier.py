@@ -128,6 +128,7 @@ class DoubleBarrier(Site):
     member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the others. If one goes before
     its round is full, a warning is logged and the others wait for a replacement. `timeout_ms` limits each of the two
     waits. One object is one member, and you can use it again. kazoo's and Curator's need paths of their own.
+    `cleanup` is as with `Lock`.
     """
 
     def __init__(
@@ -138,6 +139,7 @@ class DoubleBarrier(Site):
         *,
         timeout_ms: float | None = None,
         acl: tuple[Acl, ...] = OPEN_ACL,
+        cleanup: bool = False,
     ) -> None:
         super().__init__(client, path, acl)
         arguments.check_count("count", count)
@@ -145,6 +147,7 @@ class DoubleBarrier(Site):
         if not self._limit_s:
             raise ConfigError("timeout_ms=0: members need time to meet; give more, or None to wait without a limit")
         self.count = count
+        self._cleanup = cleanup
         self._is_in_use = False
         self._member: _Arrival | None = None
 
@@ -217,7 +220,9 @@ class _Arrival:
         self._ops = term.client
         self._vigil = Vigil(term.client)
         prefix = f"{uuid.uuid4().hex}__of{barrier.count}__"
-        self._znode = ProtectedZnode(term.client, term.session_id, barrier.path, prefix, b"", barrier._acl)
+        self._znode = ProtectedZnode(
+            term.client, term.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup
+        )
         self._round = b""
 
     def _broken(self, reason: str) -> BarrierBrokenError:

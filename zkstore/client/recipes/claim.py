@@ -38,7 +38,9 @@ class Claim:
         finished: set when nothing of it is left on the server, or its session is over.
     """
 
-    def __init__(self, term: Term, path: str, prefix: str, data: bytes, acl: tuple[Acl, ...], *, waits: bool) -> None:
+    def __init__(
+        self, term: Term, path: str, prefix: str, data: bytes, acl: tuple[Acl, ...], *, waits: bool, cleanup: bool
+    ) -> None:
         self.decided = anyio.Event()
         self.finished = anyio.Event()
         self.held: Held | None = None
@@ -49,7 +51,7 @@ class Claim:
         self._path = path
         self._data = data
         self._waits = waits
-        self._znode = ProtectedZnode(term.client, term.session_id, path, prefix, data, acl)
+        self._znode = ProtectedZnode(term.client, term.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
         self._lookouts: dict[str, Lookout] = {}  # by path; the lock's own path stands for its children

@@ -215,6 +215,7 @@ class Group(Members[bytes]):
         name: str | None = None,
         timeout_ms: float | None = None,
         acl: tuple[Acl, ...] = OPEN_ACL,
+        cleanup: bool = False,
     ) -> Registration:
         """Be a member within an `async with` block; see `Registration`. The group need not be open for that.
 
@@ -225,7 +226,9 @@ class Group(Members[bytes]):
                 await member.update(b"busy")
         """
         path = child_of(self.path, "member_" if name is None else _checked_name(name))
-        return Registration(self._client, path, data, sequential=name is None, timeout_ms=timeout_ms, acl=acl)
+        return _Membership(
+            self._client, path, data, sequential=name is None, timeout_ms=timeout_ms, acl=acl, cleanup=cleanup
+        )
 
 
 def _checked_name(name: str) -> str:
@@ -271,10 +274,18 @@ class LiveService(Members[Instance]):
         return instance if instance is not None and (instance.is_alive or not self._alive_only) else None
 
 
-class _ServiceEntry(Registration):
-    """Finagle reads a numbered znode only once, so no name may come again with other data."""
+class _Membership(Registration):
+    """A group's own znode gets the ACL of its first member, or strangers could join a private group."""
 
-    _has_container_parents = False  # A parent that came again would number its children from 0.
+    _owns_parent = True
+
+
+class _ServiceEntry(_Membership):
+    """Finagle reads a numbered znode only once, so no name may come again with other data.
+
+    Hence there is no `cleanup`: a parent that came again would number its children from 0.
+    """
+
     _is_replaced_on_update = True
 
 

@@ -43,9 +43,12 @@ class Lock:
     0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Any number of tasks may
     use one object, each for a turn of its own. It is not reentrant.
 
-    `name` tells others who you are. `acl` is for your znode and the parents that are missing. The lock excludes kazoo's
-    Lock, WriteLock and ReadLock on the same path; with `naming="curator"` it excludes Curator's InterProcessMutex
-    instead. Those two do not heed each other's names.
+    `name` tells others who you are. `acl` is for your znode, and for `path` if that is missing. The lock excludes
+    kazoo's Lock, WriteLock and ReadLock on the same path; with `naming="curator"` it excludes Curator's
+    InterProcessMutex instead. Those two do not heed each other's names.
+
+    With `cleanup`, a missing `path` and its missing parents are created as containers. The server deletes those, and
+    any data in them, some time after their last child has gone.
     """
 
     _kind: Kind = "exclusive"
@@ -60,6 +63,7 @@ class Lock:
         timeout_ms: float | None = None,
         acl: tuple[Acl, ...] = OPEN_ACL,
         naming: Naming = "kazoo",
+        cleanup: bool = False,
     ) -> None:
         Chroot("").to_server(path)
         arguments.check_wait_ms(timeout_ms)
@@ -73,6 +77,7 @@ class Lock:
         self._data = _data_of(name)
         self._acl = tuple(acl)
         self._naming = naming
+        self._cleanup = cleanup
         self._blocks: list[tuple[int, AbstractAsyncContextManager[Held]]] = []  # with the task that entered each
 
     def __repr__(self) -> str:
@@ -149,7 +154,7 @@ class Lock:
             while True:
                 term = await self._client.term()
                 prefix = new_prefix(self._kind, self._leases, self._naming)
-                claim = Claim(term, self.path, prefix, self._data, self._acl, waits=waits)
+                claim = Claim(term, self.path, prefix, self._data, self._acl, waits=waits, cleanup=self._cleanup)
                 self._client.in_background(claim.run)
                 try:
                     await claim.decided.wait()
@@ -218,9 +223,10 @@ class Semaphore(Lock):
         name: str = "",
         timeout_ms: float | None = None,
         acl: tuple[Acl, ...] = OPEN_ACL,
+        cleanup: bool = False,
     ) -> None:
         arguments.check_count("leases", leases)
-        super().__init__(client, path, name=name, timeout_ms=timeout_ms, acl=acl)
+        super().__init__(client, path, name=name, timeout_ms=timeout_ms, acl=acl, cleanup=cleanup)
         self._leases = leases
 
     @property

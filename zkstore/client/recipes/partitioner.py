@@ -119,7 +119,9 @@ class Partitioner(Site):
         while True:
             term = await self._client.term()
             prefix = f"{uuid.uuid4().hex}__{self._digest}__"
-            znode = ProtectedZnode(term.client, term.session_id, self._members, prefix, self._data, self._acl)
+            znode = ProtectedZnode(
+                term.client, term.session_id, self._members, prefix, self._data, self._acl, home=self.path
+            )
             vigil = Vigil(term.client)
             failure = None
             try:
@@ -156,6 +158,7 @@ class Partitioner(Site):
         """Keep the plan up to date and do as it says. Returns if somebody deletes the member's znode."""
         running: dict[str | int, anyio.CancelScope] = {}
         await znode.create()
+        await self._ensure(term.client, child_of(self.path, "locks"))  # A lock would leave it open to strangers.
         while True:
             # The plan is read first, so that the members are never older than those for whom it was made.
             while (plan := await vigil.get(self._plan)) is None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 import anyio
 
 from zkstore.client.chroot import child_of
+from zkstore.client.parents import make_within
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import (
     ClientError,
@@ -94,6 +95,7 @@ class ProtectedZnode:
     """An ephemeral sequential znode that exists at most once, however many answers get lost.
 
     `prefix` is its name before the sequence number. It must hold a GUID that no other attempt or session uses.
+    `home` is the recipe's path, if that is above `parent`. With `cleanup`, missing parents are made as containers.
 
     Attributes:
         name: the whole name, once `create` has returned.
@@ -101,7 +103,16 @@ class ProtectedZnode:
     """
 
     def __init__(
-        self, ops: Operations, session_id: int, parent: str, prefix: str, data: bytes, acl: tuple[Acl, ...] = OPEN_ACL
+        self,
+        ops: Operations,
+        session_id: int,
+        parent: str,
+        prefix: str,
+        data: bytes,
+        acl: tuple[Acl, ...] = OPEN_ACL,
+        *,
+        home: str | None = None,
+        cleanup: bool = False,
     ) -> None:
         self.name = ""
         self.siblings: list[str] | None = None
@@ -111,6 +122,8 @@ class ProtectedZnode:
         self._prefix = prefix
         self._data = data
         self._acl = acl
+        self._home = home or parent
+        self._cleanup = cleanup
         self._lost_an_answer = False
 
     @property
@@ -118,7 +131,7 @@ class ProtectedZnode:
         return child_of(self._parent, self.name)
 
     async def create(self, is_wanted: Callable[[], bool] = lambda: True) -> Stat | None:
-        """Create it, and its parents as containers. Returns None if it stops being wanted first.
+        """Create it and its parents. Returns None if it stops being wanted first.
 
         Call `delete` afterwards in every case.
         """
@@ -130,12 +143,12 @@ class ProtectedZnode:
                     if stat is not None and stat.ephemeral_owner == self._session_id:
                         self.name = name
                         return stat
-            while is_wanted():
+            if not is_wanted():
+                return None
+            while True:  # Wanted or not: a server keeps a container that has never had a child.
                 with suppress(NoNodeError):
                     return await self._create_and_list()
-                with suppress(NoNodeError):  # An empty container on the way may vanish between two steps.
-                    await self._ops.ensure_path(self._parent, container=True, acl=self._acl)
-            return None
+                await make_within(self._ops, self._home, self._parent, self._acl, container=self._cleanup)
 
         try:
             return await retry(attempt)

@@ -23,6 +23,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.mirror_copy import parent_of
 from zkstore.client.recipes.mirror_sources import Bell
 from zkstore.client.recipes.protected import Lookout, RecipeClient, children_or_none, retry
@@ -78,7 +79,8 @@ class Registration:
     """An ephemeral znode that exists while you are in the block. `Client.register` and `Group.join` make it.
 
     It is created again after a lost session or a deletion, once the former one is gone. If somebody changes its data,
-    yours is written again. With `sequential`, each new znode has a new number. Missing parents are made as containers.
+    yours is written again. With `sequential`, each new znode has a new number. Missing parents are created; with
+    `cleanup` as containers, which the server deletes, with any data in them, after their last child has gone.
 
     Entering returns when the znode exists. While another session holds the name, entering waits, as it must after a
     crash of your own process. After `timeout_ms` it raises NodeExistsError, or ConnectionLossError if no server has
@@ -93,7 +95,7 @@ class Registration:
             await registration.update(b"busy")
     """
 
-    _has_container_parents = True
+    _owns_parent = False
     _is_replaced_on_update = False
 
     def __init__(
@@ -105,6 +107,7 @@ class Registration:
         sequential: bool = False,
         timeout_ms: float | None = None,
         acl: tuple[Acl, ...] = OPEN_ACL,
+        cleanup: bool = False,
     ) -> None:
         arguments.check_path(path)
         Chroot("").to_server(f"{path}0" if sequential else path)
@@ -115,6 +118,7 @@ class Registration:
         self._client = client
         self._asked = self._path = path
         self._is_sequential = sequential
+        self._cleanup = cleanup
         self._timeout_ms = timeout_ms
         self._acl = tuple(acl)
         self._data = _data_of(data)
@@ -347,8 +351,10 @@ class Registration:
         ops, parent = term.client, parent_of(self._asked)
         async with _creating.setdefault((term, self._asked), anyio.Lock()):
             if (above := await ops.exists(parent)) is None:
-                with suppress(NoNodeError):  # An empty container on the way may vanish between two steps.
-                    await ops.ensure_path(parent, container=self._has_container_parents, acl=self._acl)
+                if self._owns_parent:
+                    await make_within(ops, parent, parent, self._acl, container=self._cleanup)
+                else:
+                    await make_parents(ops, self._asked, self._acl, container=self._cleanup)
                 return
             self._attempt = _Attempt(term.session_id, above.pzxid, data)
             writes = ops.transaction().delete(self._path) if replaces else ops.transaction()

@@ -15,9 +15,10 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
+from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_text
 from zkstore.client.recipes.mirror import Mirror
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode, parent_of
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.protected import RecipeClient, in_any_term, retry
 from zkstore.errors import (
     BadVersionError,
@@ -286,7 +287,7 @@ class LiveSetting(Generic[T]):
         try:
             return (await ops.create_with_stat(self.path, data, acl=self._acl))[1].czxid
         except NoNodeError:
-            await in_any_term(self._client, lambda ops: retry(lambda: ops.ensure_path(parent_of(self.path))))
+            await in_any_term(self._client, lambda ops: retry(lambda: make_parents(ops, self.path, self._acl)))
             raise
         except NodeExistsError:
             # The mirror also lacks a znode that you may not read, and then this raises NoAuthError.

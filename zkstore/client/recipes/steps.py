@@ -13,6 +13,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.protected import Lookout, RecipeClient, retry
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
@@ -54,7 +55,11 @@ class Site:
         return TimeoutError(f"{text} within {limit_s * 1000:.0f} ms{reason}")
 
     async def _ensure(self, ops: Operations, path: str) -> None:
-        await retry(partial(ops.ensure_path, path, acl=self._acl))
+        """Create `path`: the recipe's own, one below that, or its parent."""
+        if len(path) < len(self.path):
+            await retry(partial(make_parents, ops, self.path, self._acl))
+        else:
+            await retry(partial(make_within, ops, self.path, path, self._acl))
 
     async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
         """Call `write` with a ticket below `parent`; again in the next session, if it has certainly not written."""
