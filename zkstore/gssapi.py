@@ -11,18 +11,19 @@ import ctypes
 import os
 import weakref
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
 from enum import IntEnum
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore import system
 from zkstore.errors import ZkStoreError
 
 UNGUARDED: Final = b"\1\0\0\0"
 """What SASL says (RFC 4752) for guarding nothing that follows: the server offers it, and the client takes it."""
 
-_LIBRARY: Final = "libgssapi_krb5.so.2"
 _OWN_TICKETS: Final = "MEMORY:zkstore"
 _FAILED: Final = 0xFFFF0000
 """Bits of a call's outcome that say that it failed; those below tell more about a success."""
@@ -88,12 +89,13 @@ def own_tickets() -> Credential:
 
 @cache
 def _library() -> ctypes.CDLL:
-    try:
-        return ctypes.CDLL(_LIBRARY)
-    except OSError:
-        raise GssError(
-            f"{_LIBRARY} is missing: install MIT Kerberos (Debian's package libgssapi-krb5-2, Fedora's krb5-libs)"
-        ) from None
+    for name in system.KERBEROS_LIBRARIES:
+        with suppress(OSError):
+            return ctypes.CDLL(name)
+    raise GssError(
+        f"{system.KERBEROS_LIBRARIES[0]} is missing: install MIT Kerberos (Debian's package libgssapi-krb5-2,"
+        " Fedora's krb5-libs, Homebrew's krb5)"
+    )
 
 
 def _call(function: str, *arguments: Any) -> int:

@@ -8,6 +8,7 @@ from threading import Thread
 
 import pytest
 
+from zkstore import system
 from zkstore.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage import large_files
@@ -71,7 +72,7 @@ def test_what_was_written_is_synced_to_the_last_byte_and_the_whole_file_at_the_e
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced: list[int] = []
-    monkeypatch.setattr(large_files.os, "fdatasync", synced.append)
+    monkeypatch.setattr(os, "fdatasync", synced.append)
     with (tmp_path / "large").open("wb") as file:
         file.write(CONTENT * 3)
         file.flush()
@@ -85,11 +86,11 @@ def test_a_sync_pauses_between_its_pieces_unless_somebody_waits(
 ) -> None:
     pieces: list[tuple[int, int]] = []
 
-    def sync_range(descriptor: int, at: int, length: int, flags: int) -> bool:
+    def sync_range(descriptor: int, at: int, length: int) -> bool:
         pieces.append((at, length))
         return True
 
-    monkeypatch.setattr(large_files, "_range_syncer", lambda: sync_range)
+    monkeypatch.setattr(system, "write_back", sync_range)
     haste = Haste()
     if in_haste:
         haste.set()
@@ -113,6 +114,6 @@ def test_a_disk_may_begin_before_all_is_written(tmp_path: Path) -> None:
     with (tmp_path / "large").open("w+b") as file:
         file.write(CONTENT)
         file.flush()
-        large_files.begin_sync(file.fileno())
+        system.begin_writeback(file.fileno())
         large_files.sync(file.fileno(), tmp_path / "large", Haste())
     assert (tmp_path / "large").read_bytes() == CONTENT

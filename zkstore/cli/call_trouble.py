@@ -47,6 +47,8 @@ def nothing_listens(servers: str) -> str:
     addresses = hosts.parse(servers).addresses
     if not all(host == "localhost" or local_sockets.is_loopback(host) for host, _ in addresses):
         return ""
+    if not local_sockets.is_visible():
+        return ""
     if any(each.is_listening for _, port in addresses for each in local_sockets.tcp_sockets(port)):
         return ""
     return ": nothing listens there. `zkstore serve` starts a server, and `zkstore status` finds running ones"

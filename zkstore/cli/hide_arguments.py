@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-_PROCESS: Final = Path("/proc/self")
+from zkstore import system
+
+_PROCESS: Final = system.OWN_PROCESS
 _ARGUMENTS_FIELD: Final = 48  # of `stat`, where they begin; the next one is where they end
 _STATE_FIELD: Final = 3  # the first one after the program's name, which stands in parentheses and may have blanks
 

@@ -8,6 +8,7 @@ from typing import Final
 from zkstore.cli import local_servers, terminal
 from zkstore.cli.parsing import Parser
 from zkstore.errors import ZkStoreError
+from zkstore.net import local_sockets
 from zkstore.server.access import owner_token
 from zkstore.storage.lock import holder_of
 
@@ -53,6 +54,8 @@ def _of_directory(data_dir: Path, is_token: bool) -> str:
 
 
 def _of_any(is_token: bool) -> str:
+    if not local_sockets.is_visible():
+        raise ZkStoreError("this system does not show which servers run; name the server's --data-dir")
     by_directory = {server.data_dir: server.token if is_token else server.link for server in local_servers.running()}
     if not by_directory:
         raise ZkStoreError("no running server was found; run this as the server's user, or name its --data-dir")

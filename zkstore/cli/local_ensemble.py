@@ -27,6 +27,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from zkstore import system
 from zkstore.configuration import server_lines, settings, sources
 from zkstore.configuration.ensemble_config import MY_ID_FILE
 from zkstore.configuration.sources import PREFIX
@@ -207,15 +208,15 @@ def _choice(purpose: str, wish: range, ports: Sequence[int]) -> str:
 def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
     """The ports, empty if one is taken.
 
-    Their servers listen a moment later. Until then each belongs to the process that has a socket of its name: only this
-    machine, or container, knows such names, and they end with their process.
+    Their servers listen a moment later. Until then each belongs to the process that has claimed its name.
     """
     claimed = []
     with ExitStack() as trying:
         for port in ports:
-            claim = trying.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+            if (give_back := system.claim(f"zkstore port {port}")) is None:
+                return []
+            trying.callback(give_back)
             try:
-                claim.bind(f"\0zkstore port {port}")
                 with socket.socket() as listening:
                     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     listening.bind((_HOST, port))

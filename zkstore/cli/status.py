@@ -76,8 +76,11 @@ def main(arguments: list[str]) -> int:
     else:
         terminal.say("\n\n".join(as_text(found) if named else _as_text_of_local(found) for found in surveys))
     if not named and not groups and any(server.trouble for server in surveys[0].servers):
+        why = "no server was found on this machine"
+        if not local_sockets.is_visible():
+            why = f"this system does not show which servers run, and none answers at port {_USUAL.port}"
         terminal.complain(
-            "zkstore status: no server was found on this machine. Start one with `zkstore serve`, or name the servers:"
+            f"zkstore status: {why}. Start one with `zkstore serve`, or name the servers:"
             " `zkstore status HOST:PORT,...`"
         )
     return 1 if any(found.findings for found in surveys) else 0

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from zkstore import system
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.storage.durable_files import sync_directory, translated
 
@@ -20,8 +21,7 @@ def draft(path: Path) -> Iterator[BinaryIO]:
         raise DirectoryUnusableError(
             "this is a directory, and a file is to be written", where=path, advice=f"Name a file in it: {path}/NAME"
         )
-    is_stream = path.is_symlink() and path.readlink().is_relative_to("/proc")  # such as /dev/stdout
-    if is_stream or (path.exists() and not path.is_file()):
+    if system.is_descriptor_link(path) or (path.exists() and not path.is_file()):
         # The new file would take its place, and /dev/null would be gone for the whole machine.
         raise DirectoryUnusableError(
             "this is a device, a pipe or a stream, which no file may replace",
@@ -46,7 +46,7 @@ def draft(path: Path) -> Iterator[BinaryIO]:
                 file.truncate()  # a crash may have left something
                 yield file
                 file.flush()
-                os.fdatasync(file.fileno())
+                system.sync_data(file.fileno())
                 hidden.rename(path)
             except BaseException:
                 hidden.unlink(missing_ok=True)

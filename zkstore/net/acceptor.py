@@ -77,6 +77,9 @@ class Acceptor:
                     self._pause(error, now_ms)
                     return
                 continue  # This one connection was gone before it was accepted.
+            if not address:  # macOS hands out a connection that was reset, without its address.
+                accepted.close()
+                continue
             if (host := unmapped(address[0])) != address[0]:
                 address = host, address[1]
             yield accepted, address, listener.encryption
@@ -94,6 +97,7 @@ class Acceptor:
             logger.error("%d more times: %s", count, text)
         if self._again_ms is not None and now_ms >= self._again_ms:
             self._again_ms = None
+        if self._again_ms is None:  # Also without a pause: after `system.listen_again` the poller has to be told anew.
             self._watch(system.READABLE)
 
     def _watch(self, events: int) -> None:

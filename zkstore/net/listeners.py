@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
+from zkstore import system
 from zkstore.zones import numbered
 
 ALL_INTERFACES: Final = "0.0.0.0"
@@ -87,7 +88,7 @@ def listen_instead(
         if error.errno != errno.EADDRINUSE or not in_the_way:
             raise
     for each in in_the_way:
-        each.socket.shutdown(socket.SHUT_RDWR)  # It keeps an address that it was given, and may listen there again.
+        system.stop_listening(each.socket)
     try:
         return listen(host, port, backlog, encryption)
     except OSError:
@@ -98,7 +99,7 @@ def listen_instead(
 def listen_again(old: Sequence[Listener], backlog: int | None) -> None:
     """Undo a successful `listen_instead`: close the new listeners, and let the old ones listen again."""
     for each in old:
-        each.socket.listen(_length(backlog))
+        system.listen_again(each.socket, _length(backlog))
 
 
 def _length(backlog: int | None) -> int:

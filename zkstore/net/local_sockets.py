@@ -12,7 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-_PROC: Final = Path("/proc")
+from zkstore import system
+
+_PROC: Final = system.PROCESSES
 _LISTENING: Final = "0A"
 
 
@@ -24,6 +26,11 @@ class TcpSocket(NamedTuple):
     remote_port: int
     is_listening: bool
     name: str
+
+
+def is_visible() -> bool:
+    """Whether the system shows sockets and processes at all. macOS does not, so nothing is ever found there."""
+    return (_PROC / "net" / "tcp").exists()
 
 
 def tcp_sockets(port: int | None = None) -> set[TcpSocket]:

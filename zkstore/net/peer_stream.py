@@ -7,14 +7,13 @@ would delay by that much both the changes that arrive and the writes that are fo
 from __future__ import annotations
 
 import os
-import select
 from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 import trio
 
-from zkstore import limits
+from zkstore import limits, system
 
 _LOOK_S: Final = 0.005
 
@@ -28,8 +27,8 @@ class PeerStream:
 
     def __init__(self, tells: Callable[[Callable[[], None]], None]) -> None:
         self._tells = tells
-        self._epoll = select.epoll()
-        self.descriptor = self._epoll.fileno()
+        self._poller = system.new_poller()
+        self.descriptor = self._poller.fileno()
         self._source = -1
         self._hear: Callable[[bytes], None] = lambda _: None
         self._is_full: Callable[[], bool] = lambda: False
@@ -58,11 +57,11 @@ class PeerStream:
         try:
             while not self._is_over:
                 self._pause = trio.Event()
-                self._epoll.register(source, select.EPOLLIN)
+                self._poller.register(source, system.READABLE)
                 try:
                     await self._pause.wait()
                 finally:
-                    self._epoll.unregister(source)
+                    self._poller.unregister(source)
                 while is_full():
                     await trio.sleep(_LOOK_S)
         finally:
@@ -84,7 +83,7 @@ class PeerStream:
 
     def turn(self) -> None:
         """Take what has arrived."""
-        if not self._epoll.poll(0) or self._pause.is_set():
+        if not self._poller.poll(0) or self._pause.is_set():
             return
         try:
             data = os.read(self._source, limits.RECEIVE_BYTES)
@@ -99,5 +98,5 @@ class PeerStream:
             self._pause.set()
 
     def close(self) -> None:
-        """Close the epoll descriptor."""
-        self._epoll.close()
+        """Close the poller."""
+        self._poller.close()

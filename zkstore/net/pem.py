@@ -1,4 +1,4 @@
-"""Repairs users' PEM text so that OpenSSL reads it, and hands it over without touching a disk.
+"""Repairs users' PEM text so that OpenSSL reads it, and hands it over as a file.
 
 Files are joined without a line end between them, come out of variables with `\\n` for line ends or none at all, are
 indented as they were in YAML, or were saved as UTF-16. What stands between BEGIN and END is the same in all of them.
@@ -6,12 +6,11 @@ indented as they were in YAML, or were saved as UTF-16. What stands between BEGI
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
+from zkstore import system
 from zkstore.net import decoding
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
@@ -36,17 +35,9 @@ def blocks(content: bytes) -> list[Block]:
     return complete
 
 
-@contextmanager
-def in_memory(text: str) -> Iterator[str]:
-    """A path for a library that reads only files.
-
-    The text stays in memory, and the path is valid within the context.
-    """
-    descriptor = os.memfd_create("pem", os.MFD_CLOEXEC)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(text.encode("ascii", "replace"))
-        file.flush()
-        yield f"/proc/self/fd/{descriptor}"
+def in_memory(text: str) -> AbstractContextManager[str]:
+    """A path for a library that reads only files, valid within the context; see `system.secret_file`."""
+    return system.secret_file(text.encode("ascii", "replace"))
 
 
 def _written_again(label: str, inside: str) -> str:

@@ -6,15 +6,13 @@ So too many clients would end it for all.
 
 from __future__ import annotations
 
-import contextlib
 import resource
-from pathlib import Path
 from typing import Final
+
+from zkstore import system
 
 _KEPT: Final = 64
 """For the log, the checkpoint, a snapshot under way and what the interpreter opens now and then; some 20 are usual."""
-
-_OPEN: Final = Path("/proc/self/fd")
 
 _UNLIMITED: Final = 1 << 20
 """As many as epoll is ever asked about, where the system sets no limit."""
@@ -22,19 +20,12 @@ _UNLIMITED: Final = 1 << 20
 
 def raise_limit() -> None:
     """Ask for as many as the system allows this process; shells give 1024 where 500,000 are allowed."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        with contextlib.suppress(ValueError, OSError):  # Then it stays what it is.
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    system.raise_open_files_limit()
 
 
 def open_count() -> int | None:
     """How many are open; None where the system does not tell."""
-    try:
-        # The size of the directory is their number since Linux 6.2; before, 0. Listing 10,000 takes some ms.
-        return _OPEN.stat().st_size or sum(1 for _ in _OPEN.iterdir()) - 1  # without the one that lists
-    except OSError:
-        return None
+    return system.open_files_count()
 
 
 def connections_bound() -> int:

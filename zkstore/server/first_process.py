@@ -13,6 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from zkstore import system
+
 _FIRST: Final = 1
 _LOOK_S: Final = 1.0  # code that started a process reaps it much sooner
 _BY_SIGNAL: Final = 128  # and its number: the exit code that shells tell of one
@@ -45,17 +47,9 @@ async def reap() -> None:
     left = 0
     while True:
         await trio.sleep(_LOOK_S)
-        while ended := _ended():
+        while ended := system.ended_child():
             if ended != left:
                 left = ended  # and still there at the next look
                 break
             with suppress(ChildProcessError):
                 os.waitpid(ended, os.WNOHANG)
-
-
-def _ended() -> int:
-    """A child that has ended and is not reaped yet; 0 if there is none."""
-    with suppress(ChildProcessError):
-        found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        return 0 if found is None else found.si_pid
-    return 0

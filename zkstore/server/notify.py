@@ -98,7 +98,7 @@ class ServiceManager:
                 return
             text = "\n".join(" ".join(line.split("\n")) for line in lines)
             try:
-                with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sender:
+                with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
                     sender.sendto(text.encode(), "\0" + address[1:] if address.startswith("@") else address)
             except OSError as error:
                 logger.warning("cannot tell the service manager %s at %s: %s", lines[0], address, error)

@@ -10,15 +10,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, StorageError
 
 FULL_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 DENIED_CODES: Final = (errno.EACCES, errno.EPERM)
-_UNSYNCABLE: Final = (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP)
-"""Answers of disks that write directories in their own way (SMB, FUSE), where there is nothing to sync."""
 _LOST_CODES: Final = frozenset(
-    {errno.EIO, errno.ENODATA, errno.EUCLEAN, errno.EBADMSG, errno.EREMOTEIO, errno.ENOENT, errno.EISDIR}
+    {errno.EIO, errno.ENODATA, errno.EBADMSG, errno.ENOENT, errno.EISDIR, *system.DAMAGE_CODES}
 )
 """Answers to a read by which a disk says that it has not got what was written: a bad sector, a checksum that does not
 fit, a file that has gone."""
@@ -65,9 +63,9 @@ def sync_directory(path: Path) -> None:
     failpoints.hit("directory.sync")
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        system.sync_all(descriptor)
     except OSError as error:
-        if error.errno not in _UNSYNCABLE:
+        if error.errno not in system.UNSUPPORTED_CODES:  # SMB and FUSE write directories in their own way.
             raise
     finally:
         os.close(descriptor)
@@ -78,7 +76,7 @@ def sync_file(path: Path) -> None:
     failpoints.hit("file.sync")
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        os.fdatasync(descriptor)
+        system.sync_data(descriptor)
     finally:
         os.close(descriptor)
 

@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage import large_files, lmdb_version, probe
 from zkstore.storage.durable_files import (
@@ -222,7 +222,7 @@ class Environment:
     def begin_sync(self) -> None:
         """Have the disk begin with what was committed. Raises DiskFullError and StorageError."""
         with translating(self.path / "data.mdb"):
-            large_files.begin_sync(self._descriptor)
+            system.begin_writeback(self._descriptor)
 
     def copy_to(self, file: Path, haste: large_files.Haste) -> int:
         """A compact copy of the whole environment in a new file; its CRC-32. It is on disk when this returns.

@@ -29,13 +29,12 @@ import errno
 import mmap
 import os
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.storage import envelope
@@ -79,7 +78,7 @@ class Journal:
         with translating(path):
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             self._length = os.fstat(self._descriptor).st_size
-        self._direct = _open_direct(path)
+        self._direct = system.open_direct(path)
         self._aligned = memoryview(mmap.mmap(-1, _DIRECT_BYTES_MAX))  # as O_DIRECT needs it
         self._blank_crcs = _blank_crcs()[: self._length // SECTOR_BYTES]
         self._next = self._length // SECTOR_BYTES
@@ -140,7 +139,7 @@ class Journal:
             while written < len(pages):  # in one piece, but where the disk is nearly full
                 written += os.pwrite(self._descriptor, pages[written:], at + written)
             failpoints.hit("log.journal.before_sync")
-            os.fdatasync(self._descriptor)
+            system.sync_data(self._descriptor)
         except OSError:
             self._is_doubtful = self._may_hold(sector, content)
             raise
@@ -168,13 +167,6 @@ class Journal:
             return True
         payloads = [on_disk[at : at + _PAYLOAD_BYTES] for at in range(0, len(on_disk), SECTOR_BYTES)]
         return b"".join(payloads).startswith(content)
-
-
-def _open_direct(path: Path) -> int | None:
-    """A descriptor that writes past the page cache; None where the file system has no such thing."""
-    with suppress(OSError):
-        return os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_DIRECT)
-    return None
 
 
 def read(path: Path) -> bytes:

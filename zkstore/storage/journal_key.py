@@ -24,7 +24,7 @@ from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage.durable_files import replace_file, translated, unreadable
@@ -108,7 +108,7 @@ class GenerationFile:
             failpoints.hit("log.generation.before_write")
             os.pwrite(self._descriptor, following.encode(), following.number % 2 * _SLOT_BYTES)
             failpoints.hit("log.generation.before_sync")
-            os.fdatasync(self._descriptor)
+            system.sync_data(self._descriptor)
             failpoints.hit("log.generation.after_sync")
         except OSError as error:
             raise translated(error, self.path) from error

@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.errors import DirectoryInUseError, DirectoryUnusableError, StorageError
 from zkstore.storage.durable_files import advice_on
 
@@ -27,7 +27,7 @@ logger = logging.getLogger(__name__)
 
 _TAKEN: Final = (errno.EWOULDBLOCK, errno.EACCES)  # the second is SMB's word
 _PAUSES_S: Final = (0.001, 0.01, 0.05)
-_LOCKLESS: Final = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL)
+_LOCKLESS: Final = (errno.ENOLCK, *system.UNSUPPORTED_CODES)
 
 
 class DirectoryLock:
@@ -134,7 +134,7 @@ def _is_open_at(descriptor: int, holder: str) -> bool:
         return False
     lock = os.fstat(descriptor)
     with suppress(OSError):  # It has ended.
-        for opened in Path("/proc", named[1], "fd").iterdir():
+        for opened in (system.PROCESSES / named[1] / "fd").iterdir():
             with suppress(OSError):
                 if os.path.samestat(opened.stat(), lock):
                     return True

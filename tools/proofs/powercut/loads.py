@@ -21,10 +21,10 @@ from tools.proofs.powercut.oracle import BEGINNING
 from tools.proofs.powercut.recorder import Recorder
 from tools.proofs.powercut.witness import witnessed
 from tools.proofs.powercut.writer import HistoryWriter
+from zkstore import system
 from zkstore.errors import DiskFullError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.storage import journal
 from zkstore.storage.checked_json import CleanNote
 from zkstore.storage.facts import Epochs
 from zkstore.storage.image import Mark
@@ -252,14 +252,14 @@ def _journal_as(about: Mapping[str, Any]) -> AbstractContextManager[object]:
 
     A direct write is as unsafe as any other until its sync: the disk has a cache of its own.
     """
-    opening_ = journal._open_direct
+    opening_ = system.open_direct
 
     def open_direct(path: Path) -> int | None:
         if not about.get("has_direct_writes", True):
             return None
         return opening_(path) or os.open(path, os.O_WRONLY | os.O_CLOEXEC)  # Before Linux 6.6, tmpfs refuses O_DIRECT.
 
-    return mock.patch.object(journal, "_open_direct", open_direct)
+    return mock.patch.object(system, "open_direct", open_direct)
 
 
 def survey(root: Path, about: Mapping[str, Any]) -> tuple[HistoryWriter, Any]:

@@ -18,16 +18,13 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from functools import cache
-from pathlib import Path
 from typing import Final
 
 from prometheus_client import CollectorRegistry, GCCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, SummaryMetricFamily
 
+from zkstore import system
 from zkstore.server import descriptors, memory
-
-_STAT: Final = Path("/proc/self/stat")
 
 
 class Collections:
@@ -72,7 +69,7 @@ class Process:
         """The library's own collector lists all descriptors, which takes 15 ms where there are 10,000 clients."""
         yield CounterMetricFamily("process_cpu_seconds", "processor time", time.process_time())
         yield GaugeMetricFamily("process_resident_memory_bytes", "resident memory", memory.resident_bytes())
-        yield GaugeMetricFamily("process_start_time_seconds", "start time, in seconds since 1970", _started_s())
+        yield GaugeMetricFamily("process_start_time_seconds", "start time, in seconds since 1970", system.started_s())
         yield GaugeMetricFamily("process_open_fds", "open files and sockets", descriptors.open_count())
         yield GaugeMetricFamily(
             "process_max_fds", "limit on open files and sockets", resource.getrlimit(resource.RLIMIT_NOFILE)[0]
@@ -109,10 +106,3 @@ class Process:
         collections = SummaryMetricFamily("jvm_gc_collection_seconds", "collections of cyclic garbage", labels=["gc"])
         collections.add_metric(["python"], COLLECTIONS.count, COLLECTIONS.seconds)
         yield collections
-
-
-@cache
-def _started_s() -> float:
-    """Worked out once: the two clocks are never read at the same instant, and alerts take each change for a restart."""
-    after_boot_s = int(_STAT.read_text().rpartition(")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
-    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) + after_boot_s

@@ -7,7 +7,6 @@ anyio's events and streams cost more than the rest of a request, and its tasks m
 from __future__ import annotations
 
 import sys
-import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from types import TracebackType
@@ -16,21 +15,13 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 import anyio
 import anyio.lowlevel
 
+from zkstore.system import clock_s as clock_s
+
 if TYPE_CHECKING:
     import socket
     import ssl
 
 T = TypeVar("T")
-
-
-def clock_s() -> float:
-    """Seconds on a clock that goes on while the machine sleeps, and that setting the time does not move."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    elif sys.platform == "win32":
-        return time.monotonic()
-    else:  # On macOS this one counts sleep, and time.monotonic does not.
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 class Latch(Protocol):

@@ -6,7 +6,6 @@ place, whichever call ran into it.
 
 from __future__ import annotations
 
-import select
 import socket
 import ssl
 from collections import deque
@@ -17,7 +16,7 @@ from typing import Final
 
 import trio
 
-from zkstore import failpoints, limits
+from zkstore import failpoints, limits, system
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
 from zkstore.net.peers.introduction import Answering, Calling
@@ -27,12 +26,11 @@ from zkstore.wire import message_codec
 from zkstore.wire.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 from zkstore.zab.membership import ClientAddress
 
-IN: Final = select.EPOLLIN
-OUT: Final = select.EPOLLOUT
+IN: Final = system.READABLE
+OUT: Final = system.WRITABLE
 
 _SEND_BYTES: Final = 1 << 18  # in one call; the system is asked whether it has sent most of it before there is more
 _PROBES: Final = 3
-_TCP_RTO_MAX_MS: Final = 44  # Linux 6.15; Python has no name for it yet
 _RTO_MS_MAX: Final = 1_000
 _TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16  # sessions, of 9 bytes each: what overtakes has to be short
 _CONGESTED_BYTES: Final = limits.PEER_PART_BYTES_MAX  # once this much waits, heartbeats overtake
@@ -319,18 +317,11 @@ class PeerConnection:
 def tune(connected: socket.socket, silence_timeout_ms: int) -> None:
     """Send at once, buffer little, and find a dead machine without the help of heartbeats."""
     connected.setblocking(False)
-    for level, option, value in (
-        (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-        # How much may wait in the system before it takes more: there nothing can overtake any more.
-        (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _SEND_BYTES),
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, silence_timeout_ms),
-        # What a network lost while it was interrupted is sent again within a second of its coming back. Without this
-        # the pauses double, and an election waits as long again as the interruption took.
-        (socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, _RTO_MS_MAX),
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, max(1, silence_timeout_ms // 2000)),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, silence_timeout_ms // 2000 // _PROBES)),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES),
-    ):
-        with suppress(OSError):  # An older kernel, or a socket that is lost already.
-            connected.setsockopt(level, option, value)
+    with suppress(OSError):  # It is lost already.
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    system.limit_unsent(connected, _SEND_BYTES)  # Nothing can overtake what waits in the system.
+    # What a network lost while it was interrupted is sent again within a second of its coming back. Without this the
+    # pauses double, and an election waits as long again as the interruption took.
+    system.limit_retransmission(connected, pause_ms=_RTO_MS_MAX, timeout_ms=silence_timeout_ms)
+    idle_s = silence_timeout_ms // 2000
+    system.keep_alive(connected, idle_s=max(1, idle_s), interval_s=max(1, idle_s // _PROBES), probes=_PROBES)

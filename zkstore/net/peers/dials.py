@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
 
-from zkstore import failpoints
+from zkstore import failpoints, system
 from zkstore.zab.membership import ClientAddress
 from zkstore.zones import numbered
 
@@ -170,18 +170,18 @@ class DialEnds:
     """How dials ended, for a loop that waits for descriptors: server, link or None for gossip, connection or None."""
 
     def __init__(self) -> None:
-        self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeup = system.Wakeup()
+        self.descriptor = self._wakeup.descriptor
         self._arrived: list[tuple[int, int | None, Dialled | None]] = []
 
     def put(self, server_id: int, link: int | None, dialled: Dialled | None) -> None:
         """Add a result, and make the descriptor readable."""
         self._arrived.append((server_id, link, dialled))
-        os.eventfd_write(self.descriptor, 1)
+        self._wakeup.set()
 
     def take(self) -> list[tuple[int, int | None, Dialled | None]]:
         """The results of all dials that ended since the last call."""
-        with suppress(BlockingIOError):
-            os.eventfd_read(self.descriptor)
+        self._wakeup.clear()
         arrived, self._arrived = self._arrived, []
         return arrived
 
@@ -190,7 +190,7 @@ class DialEnds:
         for _, _, dialled in self.take():
             if dialled is not None:
                 dialled.socket.close()
-        os.close(self.descriptor)
+        self._wakeup.close()
 
 
 class Backoff:

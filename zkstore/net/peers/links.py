@@ -9,7 +9,7 @@ Both begin with a `Hello` and an `Answer` (`frames`), which name the two servers
 with proofs of it (`proof`); votes and Joins in another server's name are not believed. Apache's servers are not spoken
 to, so the election port of a server line is left unused: the quorum port serves both.
 
-Like the client port this is a loop over an epoll descriptor of its own. It runs by itself (`run`), or as a source in
+Like the client port this is a loop over a poller of its own. It runs by itself (`run`), or as a source in
 the client port's loop: a proposal then leaves in the turn in which its request came, and no task of trio's has to be
 woken for it, which costs more than all the rest of a small message.
 
@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import logging
 import random
-import select
 import socket
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
@@ -29,7 +28,7 @@ from typing import Final, Protocol
 
 import trio
 
-from zkstore import failpoints, limits
+from zkstore import failpoints, limits, system
 from zkstore.clock import monotonic_ms
 from zkstore.errors import ProtocolError
 from zkstore.net.acceptor import Acceptor
@@ -115,10 +114,10 @@ class PeerLinks:
         self._log = PeerLog(logger)
         self._reactor = Reactor()
         self._calls = Calls(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
-        epoll = self._reactor.epoll
-        epoll.register(self._calls.arrivals.descriptor, select.EPOLLIN)
+        poller = self._reactor.poller
+        poller.register(self._calls.arrivals.descriptor, system.READABLE)
         self._door = Acceptor(
-            epoll, "this server cannot accept connections from other servers", lambda: failpoints.hit("peer.accept")
+            poller, "this server cannot accept connections from other servers", lambda: failpoints.hit("peer.accept")
         )
         self._door.listen_on(listeners)
         self._strangers = Strangers()
@@ -237,7 +236,7 @@ class PeerLinks:
     @property
     def descriptor(self) -> int:
         """Readable when `turn` has something to do."""
-        return self._reactor.epoll.fileno()
+        return self._reactor.poller.fileno()
 
     async def run(
         self, *, has_own_loop: bool = True, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -254,11 +253,11 @@ class PeerLinks:
 
     def turn(self) -> bool:
         """Do all that can be done now; False if there was nothing."""
-        events = self._reactor.epoll.poll(0, _EVENTS_PER_TURN)
+        events = self._reactor.poller.poll(0, _EVENTS_PER_TURN)
         for descriptor, event in events:
             connection = self._reactor.connections.get(descriptor)
             if connection is not None:
-                if event & ~select.EPOLLOUT:
+                if event & ~system.WRITABLE:
                     self._receive(connection)
                 self._flush(connection)
             elif descriptor == self._calls.arrivals.descriptor:
@@ -451,15 +450,15 @@ class PeerLinks:
 
 
 class Reactor:
-    """All connections of the peer port behind one epoll descriptor. They may be removed while you iterate over them.
+    """All connections of the peer port behind one poller. They may be removed while you iterate over them.
 
     Attributes:
-        epoll: the owner may add descriptors of its own.
+        poller: the owner may add descriptors of its own.
         connections: by their descriptors.
     """
 
     def __init__(self) -> None:
-        self.epoll = select.epoll()
+        self.poller = system.new_poller()
         self.connections: dict[int, PeerConnection] = {}
 
     def __iter__(self) -> Iterator[PeerConnection]:
@@ -471,14 +470,14 @@ class Reactor:
     def add(self, connection: PeerConnection) -> None:
         """Register a connection for the events in its `interest`."""
         self.connections[connection.socket.fileno()] = connection
-        self.epoll.register(connection.socket.fileno(), connection.interest)
+        self.poller.register(connection.socket.fileno(), connection.interest)
 
     def flush(self, connection: PeerConnection) -> None:
         """Send what the system takes, update the events to wait for, and wake a task that waits for room."""
         wanted = connection.flush()
         if wanted != connection.interest:
             connection.interest = wanted
-            self.epoll.modify(connection.socket.fileno(), wanted)
+            self.poller.modify(connection.socket.fileno(), wanted)
         if connection.has_room is not None and connection.unsent_bytes < limits.PEER_BULK_BYTES:
             connection.has_room.set()
             connection.has_room = None
@@ -495,7 +494,7 @@ class Reactor:
         descriptor = connection.socket.fileno()
         if descriptor < 0:
             return False
-        self.epoll.unregister(descriptor)
+        self.poller.unregister(descriptor)
         connection.socket.close()
         del self.connections[descriptor]
         if connection.has_room is not None:
@@ -507,7 +506,7 @@ class Reactor:
         for connection in self:
             connection.socket.close()
         self.connections.clear()
-        self.epoll.close()
+        self.poller.close()
 
 
 class Strangers:

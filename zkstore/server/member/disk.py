@@ -20,7 +20,6 @@ without that task.
 from __future__ import annotations
 
 import logging
-import os
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -28,7 +27,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, NamedTuple, cast
 
-from zkstore import limits
+from zkstore import limits, system
 from zkstore.errors import StorageError
 from zkstore.server.member.disk_tasks import Task, TaskReport, Writer
 from zkstore.storage.store import Store
@@ -72,7 +71,8 @@ class Disk:
     """
 
     def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
-        self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeup = system.Wakeup()
+        self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
         self._writer = Writer(store, tree_lock)
         self.owed = OwedSegments(self._writer.carry_out)
@@ -122,8 +122,7 @@ class Disk:
 
     def take(self) -> list[TaskReport]:
         """What the thread has done since the last time; a failure is the last of its generation."""
-        with suppress(BlockingIOError):
-            os.eventfd_read(self.descriptor)
+        self._wakeup.clear()
         taken: list[TaskReport] = []
         while self._commits:
             for report in self._count(self._commits.popleft()):
@@ -160,7 +159,7 @@ class Disk:
             self._queue.put(None)
             self._thread.join()
         self._writer.close()
-        os.close(self.descriptor)
+        self._wakeup.close()
 
     # --- the thread -------------------------------------------------------------------------------
 
@@ -204,7 +203,7 @@ class Disk:
 
     def _report(self, commits: deque[list[TaskReport]], reports: list[TaskReport]) -> None:
         commits.append(reports)
-        os.eventfd_write(self.descriptor, 1)
+        self._wakeup.set()
 
     def _more_appends(self, tasks: list[Task], first: _Asked) -> list[_Asked | None]:
         """Add the segments that wait already to those of one commit; returns what was taken and is none of them."""

@@ -13,6 +13,7 @@ import pytest
 
 from tools.proofs.powercut import loads
 from tools.proofs.powercut.campaign import Campaign
+from zkstore import system
 from zkstore.errors import DiskFullError
 from zkstore.storage import checkpoint, durable_files, env, journal, large_files, quarantine, retention, snapshots
 from zkstore.storage.env import Environment
@@ -87,7 +88,7 @@ def _a_rename_before_the_content_is_safe(patch: Patch) -> None:
 
 
 def _a_snapshot_that_is_not_synced(patch: Patch) -> None:
-    patch.setattr(large_files, "os", SimpleNamespace(read=os.read, fstat=os.fstat, fdatasync=nothing))
+    patch.setattr(large_files, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
 
 
 def _a_checkpoint_without_a_way_back(patch: Patch) -> None:
