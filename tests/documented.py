@@ -28,6 +28,7 @@ from pathlib import Path
 import pytest
 
 from tests.trials import require
+from tests.waiting import DEADLINE_S
 from tools import apaches
 
 _BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
@@ -81,7 +82,7 @@ def run(markdown: str, directory: Path) -> None:
         env=environ,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=DEADLINE_S,
         check=False,
     )
     shown = {int(path.stem): path.read_text() for path in directory.glob("*.shown")}

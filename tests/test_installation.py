@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import DEADLINE_S
 from zkstore import installation, quick
 from zkstore.cli import status
 from zkstore.cli.main import main
@@ -88,7 +89,7 @@ def test_a_server_without_the_c_module_of_lmdb_says_what_to_install(tmp_path: Pa
         env=os.environ | {"PYTHONPATH": f"{tmp_path}:{ROOT}"},
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert done.returncode == 1
@@ -214,7 +215,7 @@ def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str) -> tuple
         assert main(["shell", "-server", address, "create", "-s", "/tried", "yes"]) == 0
         capsys.readouterr()
         assert status.main(["--json", address]) == 0
-        _, log = server.communicate(timeout=60)
+        _, log = server.communicate(timeout=DEADLINE_S)
     assert server.returncode == 0, log
     [line] = [line for line in log.splitlines() if "C extension" in line]
     return json.loads(capsys.readouterr().out)["servers"][0]["extension"], line

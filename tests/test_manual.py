@@ -23,7 +23,7 @@ from zkstore.configuration.settings import SETTINGS
 README = Path(__file__).parents[1] / "README.md"
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 @pytest.mark.interop
 @pytest.mark.parametrize("topic", manual.TOPICS)
 def test_what_a_page_shows_works_as_it_stands(topic: str, tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_what_the_readme_shows_to_programmers_works_as_it_stands(tmp_path: Path)
     documented.run(README.read_text().partition("## If you run ZooKeeper")[0], tmp_path)
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 @pytest.mark.interop
 def test_all_commands_of_the_readme_work_one_after_the_other(tmp_path: Path) -> None:
     require_apache()
@@ -181,6 +181,7 @@ def test_the_manual_is_a_command() -> None:
     assert done.stdout == tables.page("clients")
 
 
+@pytest.mark.own_process
 def test_ctrl_c_is_for_the_pager_and_does_not_end_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt(*_: object) -> None:
         raise InterruptedError

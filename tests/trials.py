@@ -16,7 +16,7 @@ PART: Final = 1 if os.environ.get("TESTS_ALL_TRIALS") else 4
 
 
 def trials(many: int) -> int:
-    """So many with `TESTS_ALL_TRIALS=true`, and else a quarter. CI makes two runs, with different seeds."""
+    """So many with `TESTS_ALL_TRIALS=true`, and else a quarter."""
     return -(-many // PART)
 
 

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 import trio
 
 from tests.authority import Authority
-from tests.interop.processes import WAIT_S, wait_until
 from tests.trials import require
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client.client import Client, connect
 from zkstore.client.session.connection import dial_tcp, dial_tls
 from zkstore.errors import NodeExistsError
@@ -150,9 +150,9 @@ class Caller:
             command += [f"-H{name}: {value}" for name, value in headers.items()]
             command += [] if body is None else ["--data-binary", body]
             command.append(f"http://127.0.0.1:{port}{path}")
-            said = subprocess.run(command, capture_output=True, check=True, timeout=WAIT_S).stdout
+            said = subprocess.run(command, capture_output=True, check=True, timeout=DEADLINE_S).stdout
             return Answer(int(said[-3:]), said[:-3])
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as connection:
+        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
             connection.request(method, path, body, headers)
             response = connection.getresponse()
             return Answer(response.status, response.read(), response.getheader("Set-Cookie", "").partition(";")[0])

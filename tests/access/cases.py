@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import trio
 
 from tests.access.callers import WHO, Answer, Caller, in_session
-from tests.interop.processes import WAIT_S
+from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.table import COMMANDS
 from zkstore.client.client import Client
 from zkstore.errors import HistoryError, InvalidAclError, NoAuthError, NoNodeError, ZkStoreError
@@ -79,7 +79,7 @@ def _order(parent: bytes) -> Attempt:
 
 def _word(word: bytes, sign: bytes) -> Attempt:
     def attempt(caller: Caller) -> Iterable[bool]:
-        with socket.create_connection(("127.0.0.1", caller.port), WAIT_S) as asking:
+        with socket.create_connection(("127.0.0.1", caller.port), DEADLINE_S) as asking:
             asking.sendall(word)
             yield sign in b"".join(iter(partial(asking.recv, 65536), b""))
 
@@ -129,7 +129,7 @@ def _hears_of(caller: Caller, path: str) -> bool:
 def listening(caller: Caller, known: Mapping[str, None]) -> Iterator[Iterator[str]]:
     """The paths that the live stream tells of. It begins with those of `known` that exist, in their order."""
     name = secrets.token_hex()
-    with closing(http.client.HTTPConnection("127.0.0.1", caller.http_port, timeout=WAIT_S)) as connection:
+    with closing(http.client.HTTPConnection("127.0.0.1", caller.http_port, timeout=DEADLINE_S)) as connection:
         connection.request("GET", f"/api/live?id={name}", headers=caller.headers)
         with connection.getresponse() as stream:
             assert caller.post("/api/show", {"id": name, "znodes": known}).status == 200

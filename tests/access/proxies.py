@@ -17,7 +17,7 @@ from typing import Final
 
 import pytest
 
-from tests.interop.processes import WAIT_S, wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore import manual
 from zkstore.testing.ports import free_ports
 
@@ -130,7 +130,7 @@ def running(proxy: str, home: Path, back: int) -> Iterator[int]:
             process = subprocess.Popen(
                 [*_ENDS_WITH_US, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ
             )
-            stack.callback(process.wait, WAIT_S)
+            stack.callback(process.wait, DEADLINE_S)
             stack.callback(process.kill)
             wait_until(partial(_is_settled, process, port))
             assert process.poll() is None, (home / "log").read_text()

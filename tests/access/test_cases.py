@@ -19,7 +19,7 @@ from zkstore import manual
 from zkstore.model.acl import ALL, Acl
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 BUT_LOCAL = tuple(who for who in WHO if who != "local")
 """That caller starts curl for each request, and passes no identity on to a leader."""
@@ -78,6 +78,7 @@ def test_three_servers_and_their_observer_keep_to_the_table(
             assert all_surprises(target, "our leader", "our ensemble", callers=callers) == [], mode
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "callers",
     [

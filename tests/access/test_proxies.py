@@ -11,9 +11,10 @@ from playwright.sync_api import Browser, expect
 from tests.access.callers import PASSWORDS, Caller, Target
 from tests.access.cases import CASES, CLIENT, HTTP, surprises
 from tests.access.proxies import NAME, PROXIES, TUNNELS, running
-from tests.page.browsers import WAIT_MS, chromium, open_page
+from tests.page.browsers import chromium, open_page
+from tests.waiting import DEADLINE_MS
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 OVER_HTTP = [case for case in CASES if case.port == HTTP]
 FOR_CURL_ALONE = [case for case in OVER_HTTP if "local" in case.may and "stranger" not in case.may]
@@ -54,7 +55,7 @@ def test_a_tunnel_to_the_client_port_gives_a_stranger_no_more(target: Target, pr
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     with chromium(f"--host-resolver-rules=MAP {NAME} 127.0.0.1", "--no-proxy-server") as found:
-        expect.set_options(timeout=WAIT_MS)
+        expect.set_options(timeout=DEADLINE_MS)
         yield found
 
 

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from tests.authority import Authority
+from tests.waiting import DEADLINE_S
 from zkstore.admin import http_port
 from zkstore.configuration.config import Config
 from zkstore.configuration.setting_values import host_names
@@ -23,7 +24,7 @@ from zkstore.server.member import boot
 from zkstore.server.service import open_service
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.localhost]
 
 
 def config(directory: Path, **settings: Any) -> Config:
@@ -46,7 +47,7 @@ async def test_probes_are_answered_while_the_data_is_recovered(tmp_path: Path, m
     told, goes_on, open_store = config(tmp_path), threading.Event(), boot.open_store
 
     def hold(*arguments: Any) -> Any:
-        assert goes_on.wait(60)
+        assert goes_on.wait(DEADLINE_S)
         return open_store(*arguments)
 
     monkeypatch.setattr(boot, "open_store", hold)

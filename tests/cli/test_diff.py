@@ -12,6 +12,7 @@ from kazoo.security import make_acl
 
 from tests.inspection.directories import EPOCH, Made, make
 from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S
 from zkstore.cli import backup, diff, restore, undo
 
 Captured = pytest.CaptureFixture[str]
@@ -66,7 +67,7 @@ def test_differences_as_json(made: Made, capsys: Captured) -> None:
 
 def test_a_backup_beside_a_live_server(server: ServerProcess, tmp_path: Path, capsys: Captured) -> None:
     client = KazooClient(f"127.0.0.1:{server.port}")
-    client.start()
+    client.start(DEADLINE_S)
     client.create("/live/a/b", b"1", makepath=True)
     client.create("/live/mine", b"", ephemeral=True)
     saved = tmp_path / "saved.zkb"
@@ -97,7 +98,7 @@ def test_who_may_not_read_a_znode_is_told_how_to_say_who_they_are(
     server: ServerProcess, tmp_path: Path, capsys: Captured
 ) -> None:
     client = KazooClient(f"127.0.0.1:{server.port}")
-    client.start()
+    client.start(DEADLINE_S)
     client.create("/closed")
     client.create("/closed/secret", b"", acl=[make_acl("digest", "ann:x", all=True)])
     saved, place = str(tmp_path / "saved.zkb"), f"127.0.0.1:{server.port}"
@@ -120,7 +121,7 @@ def test_an_acl_whose_digests_the_server_hides_is_no_difference(
     server: ServerProcess, tmp_path: Path, capsys: Captured
 ) -> None:
     client = KazooClient(f"127.0.0.1:{server.port}")
-    client.start()
+    client.start(DEADLINE_S)
     client.create("/read")
     client.create("/read/a", b"1", acl=[make_acl("world", "anyone", read=True), make_acl("digest", "ann:x1", all=True)])
     saved, place = str(tmp_path / "saved.zkb"), f"127.0.0.1:{server.port}"

@@ -48,6 +48,7 @@ def test_a_servers_files_are_for_its_owner_alone(tmp_path: Path) -> None:
     assert open_to_others(tmp_path / "data") == {}
 
 
+@pytest.mark.heavy
 def test_so_are_those_of_an_ensemble(tmp_path: Path) -> None:
     with Ensemble(3, tmp_path) as ensemble:
         for server in ensemble.servers.values():

@@ -20,6 +20,8 @@ from zkstore.model.forget_orders import FORGOTTEN, ForgetReport
 from zkstore.storage import forgetting
 from zkstore.testing.servers import Server
 
+pytestmark = pytest.mark.thorough
+
 SUPER = b"super:who may all"
 FOURTH = (1 << 32) + 4
 """The zxid at which the secret was written."""

@@ -14,12 +14,15 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.waiting import wait_until
 from zkstore.cli.takeover import old_machines
 from zkstore.cli.takeover.old_machines import OldServer
 from zkstore.cli.takeover.shell_lines import ProcessPlace, line, way_back
 
+pytestmark = pytest.mark.thorough
+
 HOLD_MS = 1_500
-FOLLOWER = "import socket, sys, time; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); time.sleep(60)"
+FOLLOWER = "import socket, sys, time; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); time.sleep(3600)"
 
 
 class Machine:
@@ -58,10 +61,7 @@ class Machine:
         return Path(f"/proc/{self.follower.pid}/stat").read_text().rpartition(") ")[2].startswith("T")
 
     def wait_until_it_runs(self) -> None:
-        give_up_s = time.monotonic() + 30
-        while self.is_stopped():
-            assert time.monotonic() < give_up_s, "it stands still for ever"
-            time.sleep(0.01)
+        wait_until(lambda: not self.is_stopped(), "it stands still for ever")
 
     def close(self) -> None:
         self.follower.kill()
@@ -141,21 +141,23 @@ def test_who_is_let_go_may_be_stopped_anew_for_the_whole_time(machine: Machine) 
     time.sleep(HOLD_MS / 3000)
     before_s = time.monotonic()
     assert say_later("stop") == "stopped"
-    while machine.is_stopped():
-        time.sleep(0.01)
+    machine.wait_until_it_runs()
     assert time.monotonic() - before_s >= HOLD_MS / 1000
 
 
-def test_who_has_ended_by_himself_is_not_waited_for(machine: Machine) -> None:
-    _, say = machine.shell()
+def test_a_server_that_has_ended_by_itself_is_not_waited_for(machine: Machine, tmp_path: Path) -> None:
+    sleeps = tmp_path / "sleeps"
+    sleeps.touch()
+    (tmp_path / "sleep").write_text(f'#!/bin/sh\necho "$1" >> {sleeps}\nexec /bin/sleep "$1"\n')
+    (tmp_path / "sleep").chmod(0o755)
+    _, say = machine.shell(commands=str(tmp_path))
     say(f"look {machine.port:04X}")
     machine.follower.kill()
     machine.follower.wait()
-    before_s = time.monotonic()
     assert say("stop") == "astray"
     assert say("pause") == "paused"
     assert say("end") == "killed"
-    assert time.monotonic() - before_s < 3
+    assert "0.01" not in sleeps.read_text().split(), "the shell polled for a process that was gone"
 
 
 def test_the_leader_is_ended_as_it_is(machine: Machine) -> None:

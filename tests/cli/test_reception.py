@@ -9,6 +9,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.waiting import DEADLINE_S
 from zkstore.cli.takeover import old_machines
 from zkstore.cli.takeover.old_machines import OldServer
 
@@ -30,6 +31,6 @@ async def test_an_old_machine_may_call_at_any_address_of_this_one(monkeypatch: p
             assert secret is not None
             caller = await stack.enter_async_context(await trio.testing.open_stream_to_socket_listener(listener))
             await caller.send_all(f"{secret[1]}\n".encode())
-        with trio.fail_after(60):
+        with trio.fail_after(DEADLINE_S):
             machines = await reception.wait(stack)
     assert sorted(machine.server for machine in machines) == old

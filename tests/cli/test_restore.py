@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.cli import backup, progress, restore
 from zkstore.cli.main import main
 from zkstore.testing.servers import Server
@@ -27,7 +28,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 @pytest.fixture
 def client(server: ServerProcess) -> Iterator[KazooClient]:
     client = KazooClient(f"127.0.0.1:{server.port}")
-    client.start()
+    client.start(DEADLINE_S)
     yield client
     for name in ("app", "copy"):
         client.delete(f"/{name}", recursive=True)
@@ -102,7 +103,7 @@ def test_a_server_that_nobody_has_used_takes_all_without_being_told(saved: Path,
         to = ["--to", unused.address]
         assert restore.main([str(saved), "--subtree", "/", *to]) == 0
         client = KazooClient(unused.address)
-        client.start()
+        client.start(DEADLINE_S)
         assert client.get("/app/1")[0] == b"1"
         assert restore.main([str(saved), "--subtree", "/app", "--as", "/", "--overwrite", *to]) == 0
         assert client.get("/")[0] == b"root"
@@ -246,7 +247,7 @@ def test_clients_live_on_when_their_server_gets_a_backup(tmp_path: Path) -> None
     client = KazooClient(f"127.0.0.1:{server.port}", timeout=20)
     seen: list[bytes | None] = []
     try:
-        client.start()
+        client.start(DEADLINE_S)
         client.create("/config", b"of the night")
         client.create("/mine", ephemeral=True)
         session = client.client_id

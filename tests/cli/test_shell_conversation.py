@@ -79,6 +79,7 @@ def test_a_script_ends_when_its_server_has_gone_for_good(
     assert err.count(f"ConnectionLoss: no server of {server.address} answers any more") == 3
 
 
+@pytest.mark.own_process
 def test_ctrl_c_ends_a_whole_script_but_only_the_watch_that_it_is_meant_for(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

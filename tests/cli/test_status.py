@@ -322,6 +322,7 @@ def test_servers_have_commas_or_blanks_between_them(told: list[str], monkeypatch
 # --- the servers of this machine ------------------------------------------------------------------
 
 
+@pytest.mark.localhost
 def test_lone_servers_of_this_machine_are_found_and_judged_apart(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

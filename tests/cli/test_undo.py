@@ -10,6 +10,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S
 from zkstore.cli import undo
 
 Captured = pytest.CaptureFixture[str]
@@ -26,7 +27,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 @pytest.fixture
 def client(server: ServerProcess) -> Iterator[KazooClient]:
     client = KazooClient(f"127.0.0.1:{server.port}")
-    client.start()
+    client.start(DEADLINE_S)
     client.create("/app", b"root")
     client.create("/app/a", b"1")
     client.create("/app/b/c", b"deep", makepath=True)

@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 import zkstore.client
+from tests.waiting import DEADLINE_S
 from zkstore.client.hosts import Address
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -105,7 +106,7 @@ class FakeServer:
         return ours
 
     async def accept(self) -> FakeConnection:
-        with trio.fail_after(60):
+        with trio.fail_after(DEADLINE_S):
             return await self._receiver.receive()
 
     async def welcome(self, **grant: Any) -> FakeConnection:

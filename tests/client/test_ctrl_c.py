@@ -21,6 +21,7 @@ def usual_signals() -> Iterator[None]:
     signal.signal(signal.SIGINT, before)
 
 
+@pytest.mark.own_process
 def test_ctrl_c_amid_the_client_s_own_work_closes_the_session_in_order(zk_server: Server) -> None:
     class Interrupting(Watch):
         def put(self, event: WatchEvent) -> None:
@@ -37,6 +38,7 @@ def test_ctrl_c_amid_the_client_s_own_work_closes_the_session_in_order(zk_server
     assert zk_server.sessions == []
 
 
+@pytest.mark.own_process
 def test_ctrl_c_while_the_session_is_closed_does_not_keep_it_open(
     zk_server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,6 +8,8 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.hosts import Address, ConnectString, parse
 from zkstore.errors import BadArgumentsError, ConfigError
 
+pytestmark = pytest.mark.localhost
+
 
 @pytest.mark.parametrize(
     ("text", "addresses", "chroot"),

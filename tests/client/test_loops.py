@@ -16,6 +16,7 @@ import pytest
 import trio
 
 from tests.authority import Authority
+from tests.waiting import DEADLINE_S
 from zkstore.client import Acl, Address, SessionState, Watch, connect, dial_tls, loops
 from zkstore.errors import LockLostError, NoWatcherError, SessionLostError
 from zkstore.testing.ports import HeldPort
@@ -162,7 +163,7 @@ def test_tls_at_a_plain_port_is_explained(live: Server, run: Run, tmp_path: Path
         client = connect(live.address, dial=dial, ping_thread=ping_thread)
         async with anyio.create_task_group() as group:
             group.start_soon(client.__aenter__)
-            with anyio.fail_after(60):
+            with anyio.fail_after(DEADLINE_S):
                 while "no TLS is spoken at this port" not in client.failure:
                     await anyio.sleep(0.002)
             group.cancel_scope.cancel()
@@ -193,7 +194,7 @@ def test_tls_and_sasl_carry_a_session_through_a_lost_connection(run: Run, tmp_pa
         assert server.sessions == []
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_lock_outlasts_a_failover_and_is_lost_before_another_gets_it(tmp_path: Path) -> None:
     async def use(ensemble: Ensemble) -> None:
         first, second = ensemble.followers()
@@ -240,6 +241,7 @@ def test_a_ping_thread_keeps_the_session_while_the_loop_is_blocked(live: Server,
     run(use)
 
 
+@pytest.mark.own_process
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_is_told_to_connect_again(live: Server, run: Run) -> None:
     async def use() -> None:

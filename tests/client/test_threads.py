@@ -19,7 +19,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.interop.processes import wait_until
+from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
 from zkstore.client import (
     AddWatchMode,
     BlockingClient,
@@ -44,9 +44,6 @@ from zkstore.errors import (
 )
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
-
-WAIT_MS = 20_000
-WAIT_S = WAIT_MS / 1000
 
 TWINS = [
     twin
@@ -171,6 +168,7 @@ def test_a_program_under_trio_may_use_it_too(servers: str) -> None:
     assert anyio.run(main, backend="trio") > 0
 
 
+@pytest.mark.own_process
 def test_a_client_works_only_between_open_and_close(servers: str) -> None:
     before = set(threading.enumerate())
     client = connect_blocking(servers)
@@ -205,7 +203,7 @@ def test_a_time_limit_ends_the_wait_for_a_connection_and_closing_ends_every_wait
         with pytest.raises(ConfigError, match="timeout_ms=-1"), client.time_limit(-1):
             pass
         client.close()
-        assert isinstance(waiting.exception(WAIT_S), SessionLostError)
+        assert isinstance(waiting.exception(DEADLINE_S), SessionLostError)
 
 
 # --- watches, states and callbacks ----------------------------------------------------------------
@@ -216,11 +214,11 @@ def test_a_watch_gives_its_events_in_order_and_ends_with_the_session(client: Blo
     with pytest.raises(TimeoutError):
         watch.receive(timeout_ms=0)
     client.delete(client.create("/a"))
-    assert [watch.receive(WAIT_MS).type, next(watch).type] == [EventType.NODE_CREATED, EventType.NODE_DELETED]
+    assert [watch.receive(DEADLINE_MS).type, next(watch).type] == [EventType.NODE_CREATED, EventType.NODE_DELETED]
     client.close()
     for _ in range(2):
         with pytest.raises(SessionLostError):
-            watch.receive(WAIT_MS)
+            watch.receive(DEADLINE_MS)
 
 
 def test_a_watch_that_is_not_read_overflows(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -243,7 +241,7 @@ def test_a_callback_may_wait_fail_and_use_the_client(client: BlockingClient, cap
     may_go_on, seen = threading.Event(), queue.SimpleQueue[Any]()
 
     def slow(event: WatchEvent) -> None:
-        may_go_on.wait(WAIT_S)
+        may_go_on.wait(DEADLINE_S)
         if event.path == "/a":
             raise ValueError("the user's mistake")
         seen.put(client.get(event.path)[0])
@@ -252,9 +250,9 @@ def test_a_callback_may_wait_fail_and_use_the_client(client: BlockingClient, cap
     client.exists("/b", watch=BlockingWatch(lambda event: seen.put("another watch")))
     client.create("/a")
     client.create("/b", b"data")
-    assert seen.get(timeout=WAIT_S) == "another watch"
+    assert seen.get(timeout=DEADLINE_S) == "another watch"
     may_go_on.set()
-    assert seen.get(timeout=WAIT_S) == b"data"
+    assert seen.get(timeout=DEADLINE_S) == b"data"
     assert "the user's mistake" in caplog.text
 
 
@@ -265,7 +263,7 @@ def test_a_lost_session_is_renewed_and_states_tell_of_it(client: BlockingClient,
         states.receive(timeout_ms=1)
     states.on_each(seen.put)
     real.expire(first)
-    assert list(iter(lambda: seen.get(timeout=WAIT_S), SessionState.CONNECTED))[-1] is SessionState.EXPIRED
+    assert list(iter(lambda: seen.get(timeout=DEADLINE_S), SessionState.CONNECTED))[-1] is SessionState.EXPIRED
     assert client.children("/") == []
     assert client.session_id != first
 
@@ -275,7 +273,7 @@ def test_closing_an_iterator_ends_the_thread_that_waits_in_it(client: BlockingCl
         with client.states() as states:
             next(states)
             rest = pool.submit(list, states)
-        assert rest.result(WAIT_S) == []
+        assert rest.result(DEADLINE_S) == []
 
 
 # --- recipes --------------------------------------------------------------------------------------
@@ -321,7 +319,7 @@ def test_a_thread_learns_in_every_way_that_its_lock_is_lost(client: BlockingClie
         held.on_lost(told.set)
         assert (held.is_lost, held.wait_lost(timeout_ms=0)) == (False, False)
         real.expire(client.session_id)
-        assert held.wait_lost(WAIT_MS) and told.wait(WAIT_S) and held.is_lost
+        assert held.wait_lost(DEADLINE_MS) and told.wait(DEADLINE_S) and held.is_lost
         with pytest.raises(LockLostError):
             held.check()
         with pytest.raises(LockLostError):
@@ -345,7 +343,7 @@ def test_a_leader_stands_again_after_a_loss(client: BlockingClient, real: Server
         fences.append(held.fence)
         if len(fences) == 1:
             real.expire(client.session_id)
-            held.wait_lost(WAIT_MS)
+            held.wait_lost(DEADLINE_MS)
         return "done"
 
     assert client.election("/leader").run(lead) == "done"
@@ -365,7 +363,7 @@ def test_a_mirror_is_a_mapping_whose_changes_are_taken_or_called_back(client: Bl
         mirror.sync()
         assert {path: znode.data for path, znode in mirror.items()} == {"/tree": b"root", "/tree/leaf": b"leaf"}
         assert (len(mirror), "/tree" in mirror, mirror.get("/other"), mirror.is_behind) == (2, True, None, False)
-        assert [seen.get(timeout=WAIT_S) for _ in mirror] == ["/tree", "/tree/leaf"]
+        assert [seen.get(timeout=DEADLINE_S) for _ in mirror] == ["/tree", "/tree/leaf"]
     assert [change.path for change in changes] == ["/tree/leaf"]
     with client.mirror("/tree") as mirror:
         client.close()
@@ -386,7 +384,7 @@ def test_ctrl_c_while_waiting_for_a_lock_leaves_no_znode(client: BlockingClient,
     with client.lock("/lock"), program(text, servers) as process:
         wait_until(lambda: len(client.children("/lock")) == 2)
         process.send_signal(signal.SIGINT)
-        assert process.communicate(timeout=WAIT_S)[0] == "1\n"
+        assert process.communicate(timeout=DEADLINE_S)[0] == "1\n"
 
 
 @pytest.mark.thorough
@@ -408,7 +406,7 @@ def test_a_program_exits_in_the_middle_of_everything_and_its_session_ends(client
             print(type(error).__name__, len(client.children("/lock")))
     """
     with program(text, servers) as process:
-        assert process.communicate(timeout=WAIT_S)[0] == "ConnectionLossError 2\n"
+        assert process.communicate(timeout=DEADLINE_S)[0] == "ConnectionLossError 2\n"
     assert client.lock("/lock").contenders() == []
 
 
@@ -431,4 +429,4 @@ def test_a_forked_child_gets_errors_and_leaves_the_parents_lock_alone(servers: s
             print(os.wait()[1], held.is_lost, len(client.children("/lock")), client.connections)
     """
     with program(text, servers) as process:
-        assert process.communicate(timeout=WAIT_S)[0] == "True " * 7 + "True\n0 False 1 1\n"
+        assert process.communicate(timeout=DEADLINE_S)[0] == "True " * 7 + "True\n0 False 1 1\n"

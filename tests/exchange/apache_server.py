@@ -7,8 +7,8 @@ import socket
 import subprocess
 from pathlib import Path
 
-from tests.interop.processes import WAIT_S, wait_until
 from tests.trials import missing
+from tests.waiting import DEADLINE_S, wait_until
 from tools import contestants
 from tools.proofs.differential.run import SETTINGS, reference
 from zkstore.testing.ports import free_ports
@@ -52,7 +52,7 @@ class ApacheServer:
 
     def wait_until_serves(self) -> None:
         """Wait until clients are answered."""
-        wait_until(self._serves, within_s=60)
+        wait_until(self._serves)
 
     def _serves(self) -> bool:
         assert self._process is not None
@@ -61,7 +61,7 @@ class ApacheServer:
 
     def figures(self) -> str:
         """Its answer to mntr."""
-        with socket.create_connection(("127.0.0.1", self.port), timeout=WAIT_S) as asking:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE_S) as asking:
             asking.sendall(b"mntr")
             return b"".join(iter(lambda: asking.recv(4096), b"")).decode()
 

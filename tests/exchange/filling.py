@@ -10,6 +10,7 @@ from kazoo.exceptions import NodeExistsError
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.interop.raw import RawClient, request
+from tests.waiting import DEADLINE_S
 from tools.proofs.differential.play import SUPER_CREDENTIAL
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.opcodes import CreateMode, Opcode
@@ -81,7 +82,7 @@ def fill(client: KazooClient, raw: RawClient) -> None:
 def everything(hosts: str) -> dict[str, Seen]:
     """All znodes of a server, seen by its super user."""
     client = KazooClient(hosts, timeout=20)
-    client.start(timeout=20)
+    client.start(timeout=DEADLINE_S)
     try:
         client.add_auth("digest", SUPER_CREDENTIAL.decode())
         found: dict[str, Seen] = {}

@@ -19,6 +19,7 @@ from kazoo.client import KazooClient
 from tests.exchange.apache_server import ApacheServer
 from tests.exchange.filling import Seen, everything, fill
 from tests.interop.raw import RawClient
+from tests.waiting import DEADLINE_S
 from zkstore.testing.ports import free_ports
 
 SAMPLES = Path(__file__).parents[2] / "data" / "samples" / "apache-3.8.0"
@@ -66,7 +67,7 @@ def member(home: Path) -> tuple[Path, dict[str, Seen]]:
 def fill_at(hosts: str, port: int) -> None:
     """As the tests do; the session of the raw client stays open."""
     client = KazooClient(hosts, timeout=20)
-    client.start(timeout=20)
+    client.start(timeout=DEADLINE_S)
     with RawClient(port) as raw:
         raw.hello(40_000)
         fill(client, raw)
@@ -76,7 +77,7 @@ def fill_at(hosts: str, port: int) -> None:
 def finished(servers: list[ApacheServer]) -> dict[str, Seen]:
     """What there is in the end, when nobody is there any more."""
     client = KazooClient(servers[0].hosts, timeout=20)
-    client.start(timeout=20)
+    client.start(timeout=DEADLINE_S)
     client.set("/app", b"three")
     client.stop()
     seen = everything(servers[0].hosts)

@@ -19,6 +19,8 @@ from zkstore.inspection.source import open_source
 from zkstore.model.tree import Tree
 from zkstore.storage.store import Store
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:

@@ -19,16 +19,17 @@ from kazoo.security import make_acl
 
 from tests.exchange.apache_server import ApacheServer, require_apache
 from tests.exchange.filling import everything, fill
-from tests.interop.processes import ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ServerProcess, run_zkstore
 from tests.interop.raw import RawClient, request
 from tests.interop.test_ensemble import Ensemble
+from tests.waiting import DEADLINE_S, wait_until
 from tools import contestants, differential
 from tools.proofs.differential.run import SETTINGS, Pair
 from zkstore.apache.conversion import password_of
 from zkstore.testing.ports import free_ports
 from zkstore.wire.opcodes import Opcode
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 FIRE_S_MAX = 60.0
 SUPER = ("--super-digest", SETTINGS["DigestAuthenticationProvider.superDigest"])
@@ -57,7 +58,7 @@ def connected(hosts: str) -> Iterator[KazooClient]:
     """A client that comes back whenever it can. It does not close its session if it cannot."""
     retry = KazooRetry(max_tries=-1, delay=0.05, backoff=1, max_jitter=0.1)
     client = KazooClient(hosts, timeout=40.0, connection_retry=retry)
-    client.start(timeout=20)
+    client.start(timeout=DEADLINE_S)
     try:
         yield client
     finally:
@@ -96,7 +97,6 @@ def run(*arguments: str | Path) -> dict[str, object]:
     return found
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("compression", [pytest.param("", marks=pytest.mark.long), "gz", "snappy"])
 def test_a_server_that_was_killed_is_replaced_under_its_clients_and_replaces_in_turn(
     tmp_path: Path, apaches: list[ApacheServer], zkstores: list[ServerProcess], compression: str
@@ -165,7 +165,6 @@ def test_what_was_imported_and_exported_is_the_same_for_apache(tmp_path: Path, a
     assert_digests_fit(second)
 
 
-@pytest.mark.thorough
 def test_snapshots_that_were_taken_under_fire_become_the_exact_tree(
     tmp_path: Path, apaches: list[ApacheServer], zkstores: list[ServerProcess]
 ) -> None:
@@ -205,7 +204,7 @@ def fire(hosts: str, number: int, is_enough: Callable[[], bool]) -> None:
     until_s = time.monotonic() + FIRE_S_MAX
     while not is_enough() and time.monotonic() < until_s:
         client = KazooClient(hosts, timeout=40)
-        client.start(timeout=20)
+        client.start(timeout=DEADLINE_S)
         for _ in range(40):
             pending = []
             for _ in range(10):
@@ -222,7 +221,7 @@ def fire(hosts: str, number: int, is_enough: Callable[[], bool]) -> None:
                     pending.append(client.set_acls_async(path, [acl, make_acl("world", "anyone", all=True)]))
             for each in pending:
                 with suppress(KazooException):
-                    each.get(timeout=20)
+                    each.get(timeout=DEADLINE_S)
         client.stop()
         client.close()
 
@@ -265,7 +264,6 @@ def test_json_lines_hold_everything(tmp_path: Path, zkstores: list[ServerProcess
     assert everything(again.hosts) == before
 
 
-@pytest.mark.thorough
 def test_apache_and_the_server_that_was_imported_from_it_answer_alike(
     tmp_path: Path,
     apaches: list[ApacheServer],

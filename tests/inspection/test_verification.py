@@ -12,6 +12,8 @@ from zkstore.errors import DirectoryInUseError, DirectoryUnusableError
 from zkstore.inspection.checking import Finding, verify
 from zkstore.storage.store import Store
 
+pytestmark = pytest.mark.thorough
+
 EPOCH = 1 << 32
 
 

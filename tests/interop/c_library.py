@@ -6,7 +6,7 @@ import ctypes
 import queue
 from typing import Any, Final, NamedTuple
 
-from tests.interop.processes import WAIT_S
+from tests.waiting import DEADLINE_S
 
 NAME: Final = "libzookeeper_mt.so.2"
 CONNECTED: Final = 3
@@ -93,12 +93,12 @@ class CClient:
         events.put(Event(kind, state, path))
 
     def wait_until_connected(self) -> None:
-        while self._sessions.get(timeout=WAIT_S).state != CONNECTED:
+        while self._sessions.get(timeout=DEADLINE_S).state != CONNECTED:
             pass
 
     def next_event(self) -> Event:
         """The next that is not about the session."""
-        return self._events.get(timeout=WAIT_S)
+        return self._events.get(timeout=DEADLINE_S)
 
     @property
     def session_id(self) -> int:

@@ -13,6 +13,7 @@ from kazoo.retry import KazooRetry
 from tests.exchange.apache_server import require_apache
 from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create
+from tests.waiting import DEADLINE_S
 from tools import apaches
 from tools.proofs.observing.run import ObservingServer
 
@@ -73,7 +74,7 @@ def observed_ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serv
         yield Servers(",".join(f"{host}:{port}" for host, port in (observer.address, *ensemble.addresses)))
 
 
-@pytest.fixture(params=["zkstore", pytest.param("zkstore-and-apache", marks=pytest.mark.thorough)])
+@pytest.fixture(params=["zkstore", pytest.param("zkstore-and-apache", marks=pytest.mark.heavy)])
 def servers(request: pytest.FixtureRequest) -> ServerProcess | Servers:
     """Where applications that work together find each other: one server of ours, or Apache's with our observer."""
     return request.getfixturevalue("lasting_server" if request.param == "zkstore" else "observed_ensemble")
@@ -98,7 +99,7 @@ def connect() -> Iterator[Connect]:
         retry = KazooRetry(max_tries=-1, delay=0.02, backoff=1, max_jitter=0.1)
         client = KazooClient(server.hosts + path, timeout=4.0, connection_retry=retry, **options)
         clients.append(client)
-        client.start(timeout=20)
+        client.start(timeout=DEADLINE_S)
         return client
 
     yield make

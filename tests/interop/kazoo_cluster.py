@@ -26,7 +26,8 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives import serialization
 
-from tests.interop.processes import START_S, ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import wait_until
 from tools import contestants
 from zkstore.testing.ports import free_ports
 
@@ -131,7 +132,7 @@ class _Apache:
 
     def wait_until_ready(self) -> None:
         """Wait until it serves."""
-        wait_until(self._serves, within_s=START_S)
+        wait_until(self._serves)
 
     def _serves(self) -> bool:
         return contestants.is_serving(("127.0.0.1", self.port))

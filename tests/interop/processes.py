@@ -9,18 +9,15 @@ import signal
 import socket
 import subprocess
 import threading
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from tests.waiting import DEADLINE_S, wait_until
 from tools.proofs.engine.nursery import Nursery
 from zkstore.testing import environment
-
-START_S: Final = 60.0  # how long a start may take on a machine that is busy with other things
-WAIT_S: Final = 60.0
 
 ENVIRONMENT: Final = environment.for_servers()
 
@@ -32,14 +29,6 @@ _LOADED_LATER: Final = (
     "zkstore.server.metrics.reading",
 )
 """Many servers import these after their start. The tests of the manual start servers that do so themselves."""
-
-
-def wait_until(holds: Callable[[], object], *, within_s: float = WAIT_S) -> None:
-    """Look again and again, because another process decides when."""
-    deadline_s = time.monotonic() + within_s
-    while not holds():
-        assert time.monotonic() < deadline_s, f"still not so after {within_s} s"
-        time.sleep(0.01)
 
 
 @cache
@@ -67,9 +56,9 @@ class Copy:
         with self._lock:
             return self._child.poll()
 
-    def wait(self, within_s: float) -> int:
+    def wait(self) -> int:
         """Wait for its end; the exit code."""
-        wait_until(lambda: self.poll() is not None, within_s=within_s)
+        wait_until(lambda: self.poll() is not None)
         code = self.poll()
         assert code is not None
         return code
@@ -80,14 +69,14 @@ class Copy:
             self._child.send_signal(number)
 
 
-def run_zkstore(*arguments: str, given: str = "", within_s: float = START_S) -> subprocess.CompletedProcess[str]:
+def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
     """`zkstore ARGUMENTS` to its end, with `given` on its standard input."""
     with TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder) / name for name in ("in", "out", "errors"))
         stdin.write_text(given)
         process = Copy(arguments, ENVIRONMENT, stderr, stdin=stdin, stdout=stdout)
         try:
-            code = process.wait(within_s)
+            code = process.wait()
         finally:
             process.send_signal(signal.SIGKILL)
         return subprocess.CompletedProcess(arguments, code, stdout.read_text(), stderr.read_text())
@@ -150,7 +139,7 @@ class ServerProcess:
 
     def wait_until_ready(self) -> None:
         """Wait until it serves."""
-        wait_until(lambda: b"\n" in self.stdout() or not self.is_running, within_s=START_S)
+        wait_until(lambda: b"\n" in self.stdout() or not self.is_running)
         self.ready_line = self.stdout().decode()
         assert self.ready_line, f"the server ended; the log says:\n{self.log_text()}"
         self.port = int(self.ready_line.split(" at ")[1].split(",")[0].rpartition(":")[2])
@@ -164,10 +153,10 @@ class ServerProcess:
         assert self._process is not None
         self._process.send_signal(number)
 
-    def wait(self, within_s: float = WAIT_S) -> int:
+    def wait(self) -> int:
         """Wait for its end; the exit code, or minus the signal that ended it."""
         assert self._process is not None
-        return self._process.wait(within_s)
+        return self._process.wait()
 
     def kill(self) -> None:
         """kill -9: nothing is brought to an end."""
@@ -205,6 +194,6 @@ class ServerProcess:
 
     def ask(self, word: bytes) -> bytes:
         """The answer to a four-letter word."""
-        with socket.create_connection(("127.0.0.1", self.port), WAIT_S) as asking:
+        with socket.create_connection(("127.0.0.1", self.port), DEADLINE_S) as asking:
             asking.sendall(word)
             return b"".join(iter(partial(asking.recv, 65536), b""))

@@ -6,6 +6,7 @@ import socket
 import struct
 from typing import Final, NamedTuple
 
+from tests.waiting import DEADLINE_S
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_PING, Opcode
@@ -15,7 +16,6 @@ from zkstore.wire.responses import ChildrenResponse, DataResponse
 _LENGTH: Final = struct.Struct(">i")
 _HEADER: Final = struct.Struct(">ii")
 _REPLY: Final = struct.Struct(">iqi")
-TIMEOUT_S: Final = 20.0
 
 
 def frame(payload: bytes) -> bytes:
@@ -69,7 +69,7 @@ class RawClient:
         self.socket = socket.socket()
         if receive_buffer is not None:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
-        self.socket.settimeout(TIMEOUT_S)
+        self.socket.settimeout(DEADLINE_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.bind(("127.0.0.1", 0))
         host, own_port = self.socket.getsockname()

@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from tests.interop.processes import wait_until
+from tests.waiting import wait_until
 from zkstore.testing.ports import free_ports
 
 NAME: Final = "EXAMPLE.ORG"

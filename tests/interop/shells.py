@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.interop.processes import ENVIRONMENT, ServerProcess, wait_until
+from tests.interop.processes import ENVIRONMENT, ServerProcess
 from tests.trials import missing
+from tests.waiting import DEADLINE_S, wait_until
 from tools.contestants import BRIEF_JAVA
 
 ZKCLI: Final = Path("/usr/share/zookeeper/bin/zkCli.sh")
-_SESSION_S: Final = 60.0
 
 
 class Said(NamedTuple):
@@ -44,7 +44,7 @@ class Shell:
 
     def _finish(self, command: list[str], given: str) -> Said:
         done = subprocess.run(
-            command, input=given, env=ENVIRONMENT, capture_output=True, text=True, timeout=_SESSION_S, check=False
+            command, input=given, env=ENVIRONMENT, capture_output=True, text=True, timeout=DEADLINE_S, check=False
         )
         err = [line for line in done.stderr.splitlines() if not line.startswith("SLF4J:")]
         return Said(done.returncode, done.stdout.splitlines(), err)

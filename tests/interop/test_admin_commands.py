@@ -16,10 +16,11 @@ from kazoo.client import KazooClient
 
 from tests.exchange import apache_server
 from tests.exchange.apache_server import ApacheServer, require_apache
+from tests.waiting import DEADLINE_S
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 SERVLETS = "/usr/share/java/servlet-api.jar"
 VALUES_DIFFER = {"environment", "system_properties", "initial_configuration", "hash", "monitor"}
@@ -29,7 +30,7 @@ VALUES_DIFFER = {"environment", "system_properties", "initial_configuration", "h
 def in_use(hosts: str) -> Iterator[None]:
     """A client with an ephemeral and watches."""
     client = KazooClient(hosts)
-    client.start()
+    client.start(DEADLINE_S)
     try:
         client.create("/a", ephemeral=True)
         client.get("/a", watch=lambda _: None)
@@ -45,7 +46,7 @@ def told(hosts: str, admin_port: int) -> dict[str, Any]:
 
     def get(path: str) -> str:
         asked = urllib.request.Request(f"http://127.0.0.1:{admin_port}/commands{path}", headers={"Authorization": "ip"})
-        with urllib.request.urlopen(asked, timeout=60) as response:
+        with urllib.request.urlopen(asked, timeout=DEADLINE_S) as response:
             text: str = response.read().decode()
             return text
 

@@ -11,14 +11,15 @@ from collections.abc import Iterator
 import pytest
 
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create, frame, get_data, greeting, request
+from tests.waiting import wait_until
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.wire.records import CreateRequest, PathWatchRequest
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 MARSHALLING_ERROR = -5
 BAD_ARGUMENTS = -8
@@ -270,6 +271,7 @@ def test_all_together_may_not_take_more_connections_than_allowed(start_server: S
         assert_one_line_tells(server, refused.name, "2 connections in all")
 
 
+@pytest.mark.own_process
 def test_two_thousand_idle_connections_slow_nobody_down(lasting_server: ServerProcess, bystander: RawClient) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < 3000:

@@ -61,7 +61,7 @@ def spoil(directory: Path, path: bytes, old: bytes, new: bytes) -> None:
     store.close()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_member_whose_tree_differs_from_its_leaders_ends_and_the_others_go_on(ensemble: Ensemble) -> None:
     with RawClient(ensemble.servers[ensemble.leader()].port) as client:
         client.hello()

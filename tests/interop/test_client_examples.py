@@ -20,7 +20,7 @@ import anyio
 import pytest
 
 from tests.exchange.apache_server import ApacheServer, require_apache
-from tests.interop.processes import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore import manual
 from zkstore.client import Address, connect, connect_blocking, dial_tcp
 from zkstore.testing.ports import free_ports
@@ -86,7 +86,7 @@ def test_the_web_service_has_at_most_40_lines() -> None:
 
 def settings_at(port: int, new: bytes | None = None) -> bytes | None:
     """What a worker answers; None while it does not listen."""
-    connection = HTTPConnection("127.0.0.1", port, timeout=20)
+    connection = HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)
     try:
         connection.request("GET" if new is None else "PUT", "/settings", new)
         return connection.getresponse().read()
@@ -96,7 +96,7 @@ def settings_at(port: int, new: bytes | None = None) -> bytes | None:
         connection.close()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_three_workers_share_their_settings_and_another_leads_when_the_leader_is_killed(tmp_path: Path) -> None:
     (tmp_path / "service.py").write_text(block("python", "# service.py"))
     with ExitStack() as stack:
@@ -121,7 +121,7 @@ def test_three_workers_share_their_settings_and_another_leads_when_the_leader_is
             (port,) = [port for port, each in workers.items() if client.get(report)[0] == b"by %d" % each.pid]
             return port
 
-        wait_until(lambda: all(settings_at(port) == b"" for port in workers), within_s=60)
+        wait_until(lambda: all(settings_at(port) == b"" for port in workers))
         share(b"colour=red")
         wait_until(lambda: len(client.election("/nightly").contenders()) == 3)
         leader = workers.pop(next_reporter())
@@ -133,5 +133,5 @@ def test_three_workers_share_their_settings_and_another_leads_when_the_leader_is
 
         for worker in workers.values():
             worker.terminate()
-            worker.wait(20)
+            worker.wait(DEADLINE_S)
         assert client.election("/nightly").contenders() == []

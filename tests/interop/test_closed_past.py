@@ -14,9 +14,10 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import run_zkstore, wait_until
+from tests.interop.processes import run_zkstore
 from tests.interop.raw import RawClient, request
 from tests.interop.test_ensemble import Ensemble
+from tests.waiting import wait_until
 from zkstore.client import History
 from zkstore.client import connect as connect_to
 from zkstore.errors import AuthRequiredError, NoAuthError, NoNodeError
@@ -25,6 +26,8 @@ from zkstore.model.acl import digest_id
 from zkstore.wire.history import HISTORY, HistoryRequest, Kind
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import PathRequest
+
+pytestmark = pytest.mark.thorough
 
 SUPER = f"super:{secrets.token_hex(8)}"
 FLAGS = ("--history-enabled", "true", "--super-digest", digest_id(SUPER.encode()))
@@ -91,7 +94,6 @@ def test_what_was_closed_or_deleted_stays_hidden_also_after_a_restart(
     demand_hidden(server.hosts, server.port, then, tmp_path)
 
 
-@pytest.mark.thorough
 def test_what_is_closed_after_a_restore_is_hidden_as_of_the_backup_too(
     start_server: StartServer, connect: Connect, tmp_path: Path
 ) -> None:
@@ -126,7 +128,7 @@ def ensemble(tmp_path: Path) -> Iterator[Ensemble]:
         server.close()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_every_server_of_an_ensemble_hides_it(ensemble: Ensemble, connect: Connect, tmp_path: Path) -> None:
     kazoo = connect(ensemble.servers[1])
     then = leak(kazoo)

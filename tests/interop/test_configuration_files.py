@@ -13,6 +13,8 @@ import pytest
 from tools.contestants import BRIEF_JAVA
 from zkstore.configuration.config import Config, load
 
+pytestmark = pytest.mark.heavy
+
 JARS: Final = ":".join(f"/usr/share/java/{name}.jar" for name in ("zookeeper", "slf4j-api", "slf4j-nop", "commons-io"))
 FILES: Final = 400
 
@@ -87,7 +89,6 @@ def meaning(config: Config) -> str:
     return "\t".join((*map(str, values), server_id, members))
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("javac") is None or not Path(JARS.split(":")[0]).exists(), reason="needs ZooKeeper")
 def test_a_file_means_what_apaches_server_reads_in_it(tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)

@@ -15,14 +15,15 @@ from typing import Final, NamedTuple
 import pytest
 
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create, request, set_data
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import CreateRequest, SetDataRequest
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.request_path]
 
 _WRITERS: Final = 4
 _IN_FLIGHT: Final = 16
@@ -59,7 +60,7 @@ class Writer:
 
     def join(self) -> None:
         """Wait until the server has hung up."""
-        self._thread.join(30)
+        self._thread.join(DEADLINE_S)
         assert not self._thread.is_alive(), "the server is gone and the writer has not noticed"
         self._client.close()
 

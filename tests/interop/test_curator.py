@@ -12,6 +12,8 @@ from tests.interop.conftest import Connect, Servers
 from tests.interop.processes import ServerProcess
 from tools.contestants import BRIEF_JAVA
 
+pytestmark = pytest.mark.heavy
+
 JARS = [
     Path(f"/usr/share/java/{name}.jar")
     for name in ("curator-client", "curator-framework", "curator-recipes", "guava", "slf4j-api", "zookeeper")
@@ -20,7 +22,6 @@ RECIPES = ["lock", "semaphore", "election", "counter", "shared count", "double b
 
 
 @pytest.mark.interop
-@pytest.mark.thorough
 @pytest.mark.skipif(
     shutil.which("javac") is None or not all(jar.exists() for jar in JARS),
     reason="needs a JDK and Debian's package libcurator-recipes-java",

@@ -13,14 +13,14 @@ from typing import Any
 
 import pytest
 
-from tests.admin.metrics.test_prometheus import wait_for
 from tests.interop.test_curator import JARS
+from tests.waiting import DEADLINE_S, wait_until
 from tools.contestants import BRIEF_JAVA
 from zkstore.client import Endpoint, Instance, connect_blocking
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 DISCOVERY_JARS = JARS + [
     Path(f"/usr/share/java/{name}.jar")
@@ -44,7 +44,10 @@ def test_prometheus_finds_an_instance_and_follows_it(address: str, tmp_path: Pat
 
     def labels() -> dict[str, Any]:
         """Of all its targets together; none while it starts."""
-        with suppress(OSError, ValueError), closing(HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
+        with (
+            suppress(OSError, ValueError),
+            closing(HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection,
+        ):
             connection.request("GET", "/api/v1/targets")
             targets = json.load(connection.getresponse())["data"]["activeTargets"]
             return {key: value for target in targets for key, value in target["discoveredLabels"].items()}
@@ -68,10 +71,10 @@ def test_prometheus_finds_an_instance_and_follows_it(address: str, tmp_path: Pat
             "__meta_nerve_endpoint_port": str(port),
         }
         try:
-            wait_for(lambda: wanted.items() <= labels().items(), "Prometheus does not find the instances")
+            wait_until(lambda: wanted.items() <= labels().items(), "Prometheus does not find the instances")
             announcement.update(status="STOPPING")
             wanted |= {"__meta_serverset_path": announcement.path, "__meta_serverset_status": "STOPPING"}
-            wait_for(lambda: wanted.items() <= labels().items(), "Prometheus does not see the update")
+            wait_until(lambda: wanted.items() <= labels().items(), "Prometheus does not see the update")
         finally:
             prometheus.kill()
 
@@ -92,9 +95,9 @@ def test_curator_reads_our_instances_and_we_read_its(address: str) -> None:
     ):
         plain.update(status="STOPPING")
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as curator:
-            wait_for(lambda: "text" in api or curator.poll() is not None, "Curator announces nothing")
+            wait_until(lambda: "text" in api or curator.poll() is not None, "Curator announces nothing")
             found = api.instances
-            printed, _ = curator.communicate(timeout=120)
+            printed, _ = curator.communicate(timeout=DEADLINE_S)
     assert sorted(printed.splitlines()) == ["api full one 1 443 {zone=a} true", "api plain one 2 null null false"]
     assert found[1:] == [
         Instance("two", 2, {"ssl": Endpoint("two", 444)}, {"zone": "b"}, name="java", format="curator"),

@@ -12,9 +12,10 @@ from kazoo.exceptions import KazooException, SystemZookeeperError
 
 from tests import small_disk as disks
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import run_zkstore, wait_until
+from tests.interop.processes import run_zkstore
+from tests.waiting import wait_until
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 _BALLAST_BYTES = 8 << 20
 
@@ -89,7 +90,6 @@ def test_a_server_on_a_full_disk_can_be_stopped_and_started(
     again.create("/after")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "megabytes"), [("ext4", 64), ("btrfs", 256), ("xfs", 320)])
 def test_a_full_disk_of_any_kind_costs_writes_and_nothing_else(
     start_server: StartServer, connect: Connect, tmp_path: Path, kind: str, megabytes: int

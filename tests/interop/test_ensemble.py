@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -14,8 +13,11 @@ from kazoo.exceptions import KazooException, NoNodeError
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.retry import KazooRetry
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
+
+pytestmark = pytest.mark.heavy
 
 SMALL_HISTORY = ("--history-bytes-max", "300000", "--checkpoint-txns", "200")
 
@@ -97,7 +99,7 @@ def connect_to() -> Iterator[Connect]:
         retry = KazooRetry(max_tries=-1, delay=0.02, backoff=1, max_jitter=0.1)
         client = KazooClient(hosts, timeout=4.0, connection_retry=retry)
         clients.append(client)
-        client.start(timeout=20)
+        client.start(timeout=DEADLINE_S)
         return client
 
     yield make
@@ -150,7 +152,7 @@ def test_what_is_written_at_one_server_is_seen_at_all_others(ensemble: Ensemble,
         watching = clients[number - 1]
         assert watching.exists(path, watch=lambda _, seen=seen: seen.set()) is None
         writer.create(path, b"data")
-        assert seen.wait(10), "the watch at another server"
+        assert seen.wait(DEADLINE_S), "the watch at another server"
         for reader in clients:
             reader.sync(path)
             assert reader.get(path)[0] == b"data"
@@ -179,7 +181,6 @@ def test_a_session_goes_on_at_another_server_when_its_own_is_killed(ensemble: En
     assert client.retry(client.exists, "/mine").ephemeralOwner == session == client.client_id[0]
 
 
-@pytest.mark.thorough
 def test_what_was_acknowledged_survives_leaders_that_are_killed(ensemble: Ensemble, connect_to: Connect) -> None:
     writer = Writer(connect_to(ensemble.hosts))
     for _ in range(3):
@@ -195,7 +196,6 @@ def test_what_was_acknowledged_survives_leaders_that_are_killed(ensemble: Ensemb
         assert set(writer.acknowledged) <= set(reader.get_children("/load"))
 
 
-@pytest.mark.thorough
 def test_a_rolling_restart_loses_nothing_and_the_leader_hands_over(ensemble: Ensemble, connect_to: Connect) -> None:
     writer = Writer(connect_to(ensemble.hosts))
     for server in ensemble.servers.values():
@@ -211,7 +211,6 @@ def test_a_rolling_restart_loses_nothing_and_the_leader_hands_over(ensemble: Ens
     assert set(writer.acknowledged) <= set(reader.get_children("/load"))
 
 
-@pytest.mark.thorough
 def test_a_server_that_was_away_for_a_short_while_gets_what_it_missed(ensemble: Ensemble, connect_to: Connect) -> None:
     away = ensemble.servers[ensemble.followers()[0]]
     away.kill()
@@ -225,7 +224,6 @@ def test_a_server_that_was_away_for_a_short_while_gets_what_it_missed(ensemble: 
     assert not ensemble.servers[ensemble.leader()].logged("sent the tree")
 
 
-@pytest.mark.thorough
 def test_a_server_that_was_away_for_too_long_gets_the_whole_tree(
     make_ensemble: Callable[..., Ensemble], connect_to: Connect
 ) -> None:
@@ -236,17 +234,19 @@ def test_a_server_that_was_away_for_too_long_gets_the_whole_tree(
     leader = ensemble.servers[ensemble.leader()]
     present = connect_to(leader.hosts)
     present.create("/large")
-    deadline_s = time.monotonic() + 60
-    while not any("sent the tree" in message for message in leader.logged("sent the tree")):
-        assert time.monotonic() < deadline_s, "history was never purged"
+
+    def is_sent_the_tree() -> bool:
         for _ in range(4):
             pending = [present.set_async("/large", b"x" * 2_000) for _ in range(100)]
             for one in pending:
-                one.get(timeout=20)
-        time.sleep(0.3)
+                one.get(timeout=DEADLINE_S)
         away.start()
-        if not leader.logged("sent the tree"):
-            away.kill()
+        if leader.logged("sent the tree"):
+            return True
+        away.kill()
+        return False
+
+    wait_until(is_sent_the_tree, "history was never purged")
     present.create("/after")
     reader = connect_to(away.hosts)
     reader.sync("/")
@@ -259,7 +259,6 @@ def test_a_server_that_was_away_for_too_long_gets_the_whole_tree(
     assert reader.exists("/after") is not None
 
 
-@pytest.mark.thorough
 def test_a_server_with_an_empty_directory_gets_everything(ensemble: Ensemble, connect_to: Connect) -> None:
     client = connect_to(ensemble.servers[ensemble.leader()].hosts)
     client.create("/kept", b"data")
@@ -280,7 +279,6 @@ def spoil_log(data_dir: Path) -> None:
         file.write_bytes(content.replace(b"precious", b"Precious"))
 
 
-@pytest.mark.thorough
 def test_a_member_with_a_damaged_log_sets_it_aside_and_gets_everything_from_the_others(
     ensemble: Ensemble, connect_to: Connect
 ) -> None:
@@ -309,7 +307,6 @@ def test_a_member_with_a_damaged_log_sets_it_aside_and_gets_everything_from_the_
     assert len(damaged.logged("the data of this server is damaged")) == 1
 
 
-@pytest.mark.thorough
 def test_a_wiped_server_and_one_that_lags_do_not_forget_for_the_one_that_knows(
     ensemble: Ensemble, connect_to: Connect
 ) -> None:
@@ -338,7 +335,6 @@ def test_a_wiped_server_and_one_that_lags_do_not_forget_for_the_one_that_knows(
         assert reader.get("/kept")[0] == b"data"
 
 
-@pytest.mark.thorough
 def test_two_new_servers_of_three_begin_without_the_third(tmp_path: Path, connect_to: Connect) -> None:
     ensemble = Ensemble(tmp_path)
     try:
@@ -356,7 +352,6 @@ def test_two_new_servers_of_three_begin_without_the_third(tmp_path: Path, connec
             server.close()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("number", [3, 1])
 def test_a_disk_that_gets_full_costs_its_server_its_part_until_there_is_space(
     tmp_path: Path, connect_to: Connect, number: int
@@ -383,7 +378,6 @@ def test_a_disk_that_gets_full_costs_its_server_its_part_until_there_is_space(
             each.close()
 
 
-@pytest.mark.thorough
 def test_without_a_quorum_nobody_is_served_and_with_one_everybody_again(
     ensemble: Ensemble, connect_to: Connect
 ) -> None:

@@ -11,13 +11,14 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import NodeExistsError
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S, wait_until
 from tools import archives
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble
 from zkstore.version import VERSION
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 IDS = (1, 2, 3)
 SECRET = "0123456789abcdef"
@@ -31,7 +32,7 @@ class Writer:
         self.written: list[str] = []
         self._stops = threading.Event()
         self._client = KazooClient(hosts, timeout=10)
-        self._client.start(timeout=20)
+        self._client.start(timeout=DEADLINE_S)
         self._thread = threading.Thread(target=self._write)
         self._thread.start()
 
@@ -60,7 +61,7 @@ def names_at(hosts: str) -> set[str]:
     """The paths below the root, as one server has them."""
     client = KazooClient(hosts)
     try:
-        client.start(timeout=20)
+        client.start(timeout=DEADLINE_S)
         client.sync("/")
         return {f"/{name}" for name in client.get_children("/")}
     finally:
@@ -147,7 +148,7 @@ class Mixed:
         """Each writes, and all have it."""
         for number, server in self.servers.items():
             client = KazooClient(server.hosts)
-            client.start(timeout=20)
+            client.start(timeout=DEADLINE_S)
             client.create(f"/{name}-{number}")
             client.stop()
             client.close()
@@ -163,7 +164,6 @@ def mixed(tmp_path: Path, released_code: Callable[[str], Path]) -> Iterator[Mixe
         server.close()
 
 
-@pytest.mark.thorough
 def test_a_server_of_the_first_release_stays_welcome_until_a_secret_is_demanded(mixed: Mixed) -> None:
     for number in IDS:
         mixed.tell(number)

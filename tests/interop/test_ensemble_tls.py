@@ -12,13 +12,13 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.authority import Authority
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 IDS = (1, 2, 3)
-CLOSE_S = 15.0
 
 
 class SecureEnsemble:
@@ -59,7 +59,7 @@ class SecureEnsemble:
         clients = [KazooClient(server.hosts) for server in running]
         try:
             for client in clients:
-                client.start(timeout=20)
+                client.start(timeout=DEADLINE_S)
             clients[0].create(path)
             for client in clients:
                 client.sync(path)
@@ -86,7 +86,7 @@ def make(tmp_path: Path) -> Iterator[Callable[[], SecureEnsemble]]:
 
 def until_closed(connection: socket.socket) -> bytes:
     """What comes until the other side closes."""
-    connection.settimeout(CLOSE_S)
+    connection.settimeout(DEADLINE_S)
     try:
         return b"".join(iter(partial(connection.recv, 4096), b""))
     except (ssl.SSLError, ConnectionError):
@@ -100,13 +100,13 @@ def test_servers_with_certificates_of_one_authority_are_an_ensemble_that_no_stra
     ensemble.start(*IDS)
     ensemble.create("/sealed")
     first, port = ensemble.servers[1], ensemble.peer_ports[1]
-    with socket.create_connection(("127.0.0.1", port), 10) as plain:
+    with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain:
         plain.sendall(b"\0\0\0\x05hello")
         until_closed(plain)
     wait_until(lambda: first.logged("is refused", "the other side does not speak TLS"))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(ensemble.authority.ca_file)
-    with socket.create_connection(("127.0.0.1", port), 10) as plain:
+    with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain:
         try:
             with context.wrap_socket(plain, server_hostname="127.0.0.1") as secure:
                 secure.sendall(b"\0\0\0\x05hello")

@@ -10,8 +10,9 @@ from typing import TypeVar
 import pytest
 import trio
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.storage.test_forgetting import findings, holding
+from tests.waiting import wait_until
 from zkstore.cli.main import main
 from zkstore.client import Client, connect
 from zkstore.model import forget_orders
@@ -19,7 +20,7 @@ from zkstore.model.acl import digest_id
 from zkstore.model.forget_orders import FORGOTTEN, ForgetReport
 from zkstore.testing.servers import Ensemble
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 SUPER = b"super:who may all"
 SECRET = b"correct horse battery staple"

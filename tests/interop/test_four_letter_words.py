@@ -10,8 +10,9 @@ from functools import partial
 import pytest
 
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import WAIT_S, ServerProcess
+from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.interop
 
@@ -37,7 +38,7 @@ def test_every_word_is_answered_and_the_connection_closed(lasting_server: Server
 
 
 def test_a_newline_after_the_word_and_a_half_closed_socket_change_nothing(lasting_server: ServerProcess) -> None:
-    with socket.create_connection(("127.0.0.1", lasting_server.port), WAIT_S) as asking:
+    with socket.create_connection(("127.0.0.1", lasting_server.port), DEADLINE_S) as asking:
         asking.sendall(b"ruok\n")
         asking.shutdown(socket.SHUT_WR)
         assert b"".join(iter(partial(asking.recv, 100), b"")) == b"imok"
@@ -49,8 +50,8 @@ def test_a_large_answer_reaches_a_half_closed_socket_as_a_whole(
     client = connect(lasting_server, root)
     watches = [client.exists_async("/" + "x" * 200 + f"{number:06}", watch=print) for number in range(3000)]
     for watch in watches:
-        watch.get(timeout=20)
-    with socket.create_connection(("127.0.0.1", lasting_server.port), WAIT_S) as asking:
+        watch.get(timeout=DEADLINE_S)
+    with socket.create_connection(("127.0.0.1", lasting_server.port), DEADLINE_S) as asking:
         asking.sendall(b"wchc\n")
         asking.shutdown(socket.SHUT_WR)
         answer = b"".join(iter(partial(asking.recv, 65536), b""))

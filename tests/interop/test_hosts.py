@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from tests.interop.processes import ENVIRONMENT, START_S, wait_until
+from tests.interop.processes import ENVIRONMENT
+from tests.waiting import DEADLINE_S, wait_until
 from tools.contestants import is_serving
 from tools.proofs.nemesis.network import Namespaces
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 IDS = (1, 2, 3)
 _WITH_HOSTS = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"')
@@ -57,7 +58,7 @@ class Machine:
     def members(self) -> list[str]:
         """As it tells clients of them."""
         client = KazooClient(f"{self.address}:2181")
-        client.start(timeout=START_S)
+        client.start(timeout=DEADLINE_S)
         try:
             client.sync("/")
             return client.get("/zookeeper/config")[0].decode().splitlines()[:-1]
@@ -94,10 +95,10 @@ def test_servers_whose_machines_call_them_otherwise_find_each_other(network: Nam
         pod.know({2: places[2]})  # It does not know its own name yet.
         for machine in machines:
             machine.start()
-        wait_until(debian.is_serving, within_s=START_S)
+        wait_until(debian.is_serving)
         first.know(places)
         pod.know(places)
-        wait_until(lambda: first.is_serving() and pod.is_serving(), within_s=START_S)
+        wait_until(lambda: first.is_serving() and pod.is_serving())
         assert {tuple(machine.members()) for machine in machines} == {
             tuple(f"server.{n}=zk{n}:2888:3888:participant;0.0.0.0:2181" for n in IDS)
         }

@@ -23,9 +23,10 @@ from kazoo.protocol.states import EventType, WatchedEvent
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.interop.conftest import Connect
-from tests.interop.processes import WAIT_S, ServerProcess
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.request_path]
 
 
 def test_what_was_created_is_read_back(lasting_server: ServerProcess, root: str, connect: Connect) -> None:
@@ -111,7 +112,7 @@ def test_an_ephemeral_goes_with_its_session_and_its_watchers_learn_it(
     stat = watcher.exists("/e", watch=events.put)
     assert stat.owner_session_id == owner.client_id[0]
     owner.stop()
-    event = events.get(timeout=WAIT_S)
+    event = events.get(timeout=DEADLINE_S)
     assert (event.type, event.path) == (EventType.DELETED, "/e")
     assert watcher.exists("/e") is None
 
@@ -123,17 +124,17 @@ def test_each_kind_of_watch_fires_once_for_its_own_changes(
     events: queue.Queue[WatchedEvent] = queue.Queue()
     client.exists("/w", watch=events.put)
     other.create("/w", b"0")
-    event = events.get(timeout=WAIT_S)
+    event = events.get(timeout=DEADLINE_S)
     assert (event.type, event.path) == (EventType.CREATED, "/w")
     client.get("/w", watch=events.put)
     other.set("/w", b"1")
     other.set("/w", b"2")
-    event = events.get(timeout=WAIT_S)
+    event = events.get(timeout=DEADLINE_S)
     assert (event.type, event.path) == (EventType.CHANGED, "/w")
     client.get_children("/w", watch=events.put)
     other.create("/w/child")
     other.delete("/w/child")
-    event = events.get(timeout=WAIT_S)
+    event = events.get(timeout=DEADLINE_S)
     assert (event.type, event.path) == (EventType.CHILD, "/w")
     client.sync("/")
     assert events.empty()
@@ -223,8 +224,8 @@ def test_many_requests_in_flight_are_answered_in_order(
     client = connect(lasting_server, root)
     creations = [client.create_async(f"/n{number:04}", b"%d" % number) for number in range(500)]
     reads = [client.get_async(f"/n{number:04}") for number in range(500)]
-    assert [creation.get(timeout=WAIT_S) for creation in creations] == [f"/n{number:04}" for number in range(500)]
-    assert [read.get(timeout=WAIT_S)[0] for read in reads] == [b"%d" % number for number in range(500)]
+    assert [creation.get(timeout=DEADLINE_S) for creation in creations] == [f"/n{number:04}" for number in range(500)]
+    assert [read.get(timeout=DEADLINE_S)[0] for read in reads] == [b"%d" % number for number in range(500)]
     zxids = [read.get()[1].czxid for read in reads]
     assert zxids == sorted(zxids)
 

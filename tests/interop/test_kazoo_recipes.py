@@ -13,7 +13,8 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.interop.conftest import Connect, Servers
-from tests.interop.processes import WAIT_S, ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.interop
 
@@ -48,7 +49,7 @@ def in_parallel(*works: Callable[[], object]) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(WAIT_S)
+        thread.join(DEADLINE_S)
         assert not thread.is_alive(), "still not done"
     if failures:
         raise failures[0]
@@ -78,12 +79,12 @@ def test_a_lock_is_held_by_one_at_a_time(client: MakeClient) -> None:
 def test_a_lock_passes_on_when_its_holder_disappears(client: MakeClient) -> None:
     first, second = client(), client()
     lock = first.Lock("/lock", "first")
-    assert lock.acquire(timeout=WAIT_S)
+    assert lock.acquire(timeout=DEADLINE_S)
     waiting = second.Lock("/lock", "second")
     assert not waiting.acquire(blocking=False)
     assert waiting.contenders() == ["first"]
     first.stop()
-    assert waiting.acquire(timeout=WAIT_S)
+    assert waiting.acquire(timeout=DEADLINE_S)
     assert waiting.contenders() == ["second"]
 
 
@@ -102,7 +103,7 @@ def test_a_semaphore_has_as_many_leases_as_it_was_given(client: MakeClient) -> N
     assert first.acquire() and second.acquire()
     assert not third.acquire(blocking=False)
     first.release()
-    assert third.acquire(timeout=WAIT_S)
+    assert third.acquire(timeout=DEADLINE_S)
 
 
 def test_an_election_has_one_leader_at_a_time_and_everybody_gets_a_turn(client: MakeClient) -> None:
@@ -210,13 +211,13 @@ def test_a_locking_queue_gives_an_entry_back_when_its_consumer_disappears(client
     one, two = client(), client()
     queue = one.LockingQueue("/queue")
     queue.put_all([b"first", b"second"])
-    assert queue.get(timeout=WAIT_S) == b"first"
+    assert queue.get(timeout=DEADLINE_S) == b"first"
     one.stop()
     two.sync("/")
     other = two.LockingQueue("/queue")
     taken = []
     for _ in range(2):
-        taken.append(other.get(timeout=WAIT_S))
+        taken.append(other.get(timeout=DEADLINE_S))
         assert other.consume()
     assert taken == [b"first", b"second"]
     assert len(other) == 0
@@ -229,7 +230,7 @@ def test_a_barrier_holds_until_it_is_removed(client: MakeClient) -> None:
     two.sync("/")
     assert not two.Barrier("/barrier").wait(timeout=0.1)
     passed: list[bool] = []
-    in_parallel(lambda: passed.append(two.Barrier("/barrier").wait(timeout=WAIT_S)), barrier.remove)
+    in_parallel(lambda: passed.append(two.Barrier("/barrier").wait(timeout=DEADLINE_S)), barrier.remove)
     assert passed == [True]
 
 
@@ -269,7 +270,7 @@ def test_a_set_is_partitioned_among_its_members(client: MakeClient) -> None:
                 else:
                     partitioner.wait_for_acquire(1)
             partitions.append(list(partitioner))
-            settled.wait(WAIT_S)
+            settled.wait(DEADLINE_S)
             partitioner.finish()
 
         return work

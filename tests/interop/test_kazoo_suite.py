@@ -24,7 +24,7 @@ from tests.trials import IN_CI
 from tools import contestants
 from zkstore.version import ZOOKEEPER_VERSION
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
 
 SUITE_S_MAX: Final = 1200.0
 FAILURES_MAX: Final = 40  # a server this wrong need not be asked further

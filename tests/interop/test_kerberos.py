@@ -19,8 +19,8 @@ from zkstore.errors import TicketError
 
 pytestmark = [
     pytest.mark.interop,
-    pytest.mark.thorough,
     pytest.mark.skipif(not IS_INSTALLED, reason="needs Debian's packages krb5-kdc, krb5-admin-server and krb5-user"),
+    pytest.mark.heavy,
 ]
 
 SERVER = f"zookeeper/localhost@{NAME}"

@@ -17,10 +17,11 @@ from pathlib import Path
 import pytest
 
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ENVIRONMENT, START_S, WAIT_S, ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 
 FLAGS = ("--tick-ms", "500", "--reconfig-enabled", "true", "--skip-acl", "yes")
@@ -48,7 +49,7 @@ class LaptopProcess:
         assert self.process.stdout is not None
         with selectors.DefaultSelector() as selector:
             selector.register(self.process.stdout, selectors.EVENT_READ)
-            assert selector.select(START_S), f"no ready line; the log says:\n{self.log_text()}"
+            assert selector.select(DEADLINE_S), f"no ready line; the log says:\n{self.log_text()}"
         line = self.process.stdout.readline()
         assert "an ensemble of 3 with its data in" in line, self.log_text()
         self.hosts = line.split(" at ")[1].split(", ")[0]
@@ -103,13 +104,13 @@ class LaptopProcess:
     def stop(self) -> int:
         """Ctrl-C; the exit code."""
         self.process.send_signal(signal.SIGINT)
-        return self.process.wait(WAIT_S)
+        return self.process.wait(DEADLINE_S)
 
     def close(self) -> None:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGINT)
             self.process.send_signal(signal.SIGINT)
-            self.process.wait(WAIT_S)
+            self.process.wait(DEADLINE_S)
         assert self.process.stdout is not None
         self.process.stdout.close()
 
@@ -152,7 +153,6 @@ def test_one_command_starts_an_ensemble_and_ctrl_c_stops_it(laptop: LaptopProces
     assert run_zkstore("shell", "-server", second, "get", "/a").stdout == "1\n"
 
 
-@pytest.mark.thorough
 def test_no_command_line_shows_a_secret(tmp_path: Path, _one_at_a_time: None) -> None:
     laptop = LaptopProcess(tmp_path / "three", "--sasl-super-password", "for nobody's eyes")
     laptop.start()
@@ -168,7 +168,6 @@ def test_no_command_line_shows_a_secret(tmp_path: Path, _one_at_a_time: None) ->
     laptop.close()
 
 
-@pytest.mark.thorough
 def test_an_ensemble_of_before_secrets_goes_on_and_is_told_how_to_get_one(laptop: LaptopProcess) -> None:
     assert laptop.stop() == 0
     laptop.close()
@@ -181,7 +180,6 @@ def test_an_ensemble_of_before_secrets_goes_on_and_is_told_how_to_get_one(laptop
     assert run_zkstore("shell", "-server", laptop.hosts, "create", "/a").returncode == 0
 
 
-@pytest.mark.thorough
 def test_a_server_that_is_killed_is_missed_and_the_others_go_on(laptop: LaptopProcess) -> None:
     servers = json.loads(run_zkstore("status", "--json", laptop.hosts).stdout)["servers"]
     number = next(number for number, server in enumerate(servers, 1) if server["mode"] == "leader")
@@ -197,7 +195,6 @@ def test_a_server_that_is_killed_is_missed_and_the_others_go_on(laptop: LaptopPr
     assert laptop.stop() == 1, "not all ended in order"
 
 
-@pytest.mark.thorough
 def test_servers_stop_in_order_when_the_process_that_started_them_is_killed(
     laptop: LaptopProcess, tmp_path: Path
 ) -> None:
@@ -210,7 +207,6 @@ def test_servers_stop_in_order_when_the_process_that_started_them_is_killed(
     assert all((tmp_path / "three" / str(number) / "clean").exists() for number in (1, 2, 3))
 
 
-@pytest.mark.thorough
 def test_a_server_joins_a_running_ensemble_and_another_one_leaves_it(
     laptop: LaptopProcess, start_server: StartServer, tmp_path: Path
 ) -> None:
@@ -234,7 +230,6 @@ def test_a_server_joins_a_running_ensemble_and_another_one_leaves_it(
     assert run_zkstore("shell", "-server", joining.hosts, "create", "/by-the-new-one").returncode == 0
 
 
-@pytest.mark.thorough
 def test_a_change_that_could_not_work_is_refused_in_zkcli_s_words(laptop: LaptopProcess) -> None:
     nowhere = laptop.member_line(8)
 

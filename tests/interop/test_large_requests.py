@@ -10,27 +10,27 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NodeExistsError
 from kazoo.retry import KazooRetry
 
+from tests.waiting import DEADLINE_S
 from zkstore.testing.servers.ensemble import Ensemble
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 SIZE = 48 << 20
-TIMEOUT_S = 60.0
 
 
 def test_a_large_znode_reaches_all_servers_and_one_that_was_away(tmp_path: Path) -> None:
     with Ensemble(3, tmp_path / "three", tick_ms=2000, frame_bytes_max=64 << 20) as ensemble:
         away, asked = ensemble.followers()
         away.stop()
-        retry = KazooRetry(max_tries=-1, delay=0.1, deadline=TIMEOUT_S)  # Where all takes long, a leader may be lost.
-        client = KazooClient(asked.address, timeout=TIMEOUT_S, command_retry=retry)
-        client.start(TIMEOUT_S)
+        retry = KazooRetry(max_tries=-1, delay=0.1, deadline=DEADLINE_S)  # Where all takes long, a leader may be lost.
+        client = KazooClient(asked.address, timeout=60, command_retry=retry)
+        client.start(DEADLINE_S)
         with suppress(NodeExistsError):  # by the first attempt, whose answer was lost
             client.retry(client.create, "/large", b"x" * SIZE)
         client.stop()
         client.close()
         away.start(is_waiting=False)
-        away.wait_until_serving(TIMEOUT_S)
+        away.wait_until_serving(DEADLINE_S)
         for server in ensemble.servers.values():
             size = server.run(lambda service: service.replica.tree.stat(b"/large").data_length)
             assert size == SIZE

@@ -18,9 +18,10 @@ from kazoo.retry import KazooRetry
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
 from tests.interop.raw import RawClient, create, get_data, request
 from tests.interop.test_ensemble import Ensemble
+from tests.waiting import DEADLINE_S, until, wait_until
 from zkstore.client import Client, WatchEvent
 from zkstore.client import connect as connect_to
 from zkstore.client.resuming import Resumption
@@ -30,10 +31,11 @@ from zkstore.model.acl import digest_id
 from zkstore.past import walk
 from zkstore.wire.history import HISTORY, HistoryRequest, Kind
 
+pytestmark = pytest.mark.thorough
+
 T = TypeVar("T")
 SUPER = f"super:{secrets.token_hex(8)}"
 FLAGS = ("--tick-ms", "500", "--history-enabled", "true", "--super-digest", digest_id(SUPER.encode()))
-WITHIN_S = 30.0
 
 
 @pytest.fixture
@@ -45,7 +47,7 @@ def asked(server: ServerProcess, use: Callable[[Client], Awaitable[T]], *, is_su
     """What comes of a client's use."""
 
     async def main() -> T:
-        with trio.fail_after(WITHIN_S):
+        with trio.fail_after(DEADLINE_S):
             auth = [("digest", SUPER.encode())] if is_super else []
             async with connect_to(server.hosts, auth=auth) as client:
                 return await use(client)
@@ -246,10 +248,8 @@ def follow(hosts: str, after: int, expected: Told, meanwhile: Callable[[], None]
         async with connect_to(hosts, timeout_ms=20_000, auth=auth) as client, trio.open_nursery() as nursery:
             nursery.start_soon(Resumption(client, "/w", after, tell).run)
             await trio.to_thread.run_sync(meanwhile)
-            with trio.move_on_after(WITHIN_S):
-                while len(told) < len(expected):
-                    await trio.sleep(0.02)
-                await trio.sleep(0.3)  # for what may come twice
+            await until(lambda: len(told) >= len(expected), lambda: told)
+            await trio.sleep(0.3)  # for what may come twice
             nursery.cancel_scope.cancel()
 
     trio.run(main)
@@ -312,10 +312,11 @@ def ensemble(tmp_path: Path) -> Iterator[Ensemble]:
         server.close()
 
 
+@pytest.mark.heavy
 def test_a_watch_that_moves_between_servers_loses_nothing(ensemble: Ensemble) -> None:
     retry = KazooRetry(max_tries=-1, delay=0.05, backoff=1, max_jitter=0.1)
     kazoo = KazooClient(ensemble.hosts, timeout=15.0, connection_retry=retry.copy(), command_retry=retry.copy())
-    kazoo.start(timeout=20)
+    kazoo.start(timeout=DEADLINE_S)
     kazoo.create("/w")
     after = kazoo.get("/w")[1].czxid
     expected: Told = []

@@ -9,11 +9,14 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create, request, set_data
 from tests.interop.test_ensemble import Ensemble
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.errors import EphemeralOnLocalSessionError
 from zkstore.wire.opcodes import Opcode
+
+pytestmark = pytest.mark.thorough
 
 LOCAL = ("--local-sessions", "true")
 UPGRADING = (*LOCAL, "--local-sessions-upgrading", "true")
@@ -68,6 +71,7 @@ def come() -> Iterator[Come]:
         client.close()
 
 
+@pytest.mark.heavy
 def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
     ensemble = make_ensemble(*UPGRADING)
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
@@ -97,6 +101,7 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
         assert reader.ask(request(1, Opcode.CLOSE_SESSION)).code == 0
 
 
+@pytest.mark.heavy
 def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
     ensemble = make_ensemble(*LOCAL)
     for number, path in ((ensemble.followers()[0], b"/of-follower"), (ensemble.leader(), b"/of-leader")):
@@ -110,6 +115,7 @@ def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., E
         assert figures(ensemble.servers[number]) == (0, 0)
 
 
+@pytest.mark.heavy
 def test_a_silent_session_is_ended_by_its_own_server(make_ensemble: Callable[..., Ensemble], come: Come) -> None:
     ensemble = make_ensemble(*UPGRADING)
     server = ensemble.servers[ensemble.followers()[0]]
@@ -121,6 +127,7 @@ def test_a_silent_session_is_ended_by_its_own_server(make_ensemble: Callable[...
     assert come(server, silent).session_id == 0
 
 
+@pytest.mark.heavy
 def test_kazoo_takes_locks_and_sees_watches_and_survives_the_leader(make_ensemble: Callable[..., Ensemble]) -> None:
     ensemble = make_ensemble(*UPGRADING)
     leader = ensemble.leader()
@@ -129,8 +136,8 @@ def test_kazoo_takes_locks_and_sees_watches_and_survives_the_leader(make_ensembl
     watching = KazooClient(server.hosts, timeout=4.0, connection_retry=retry)
     locking = KazooClient(ensemble.hosts, timeout=4.0, connection_retry=KazooRetry(max_tries=-1, delay=0.02))
     try:
-        watching.start(timeout=20)
-        locking.start(timeout=20)
+        watching.start(timeout=DEADLINE_S)
+        locking.start(timeout=DEADLINE_S)
         session_id = watching.client_id[0]
         seen: list[bytes] = []
         watching.ensure_path("/watched")

@@ -11,13 +11,14 @@ from subprocess import PIPE, Popen
 
 import pytest
 
-from tests.interop.processes import ENVIRONMENT, wait_until
+from tests.interop.processes import ENVIRONMENT
 from tests.interop.raw import RawClient, create, request
+from tests.waiting import wait_until
 from zkstore.errors import SystemFailureError
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 _LIMIT_BYTES = 128 << 20
 _DATA = bytes(range(250)) * 3600

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ServerProcess, run_zkstore
+from tests.waiting import wait_until
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 
 class Site:

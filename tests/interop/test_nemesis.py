@@ -11,7 +11,7 @@ from tools.proofs.nemesis.case import NemesisCase
 from tools.proofs.nemesis.run import run
 from zkstore.errors import ConfigError
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
 
 PROCESSES_ONLY = ("kill", "pause", "restart", "clock", "members")
 
@@ -26,7 +26,6 @@ def judged(case: NemesisCase, tmp_path: Path) -> None:
     assert set(outcome.verdict.never()) <= {"bounds", "past"}  # Clients of the simulator ask for the past.
 
 
-@pytest.mark.thorough
 def test_three_servers_keep_every_promise_while_processes_clocks_and_members_change(tmp_path: Path) -> None:
     judged(NemesisCase(1, for_ms=20_000, kinds=PROCESSES_ONLY), tmp_path)
 

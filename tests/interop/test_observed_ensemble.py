@@ -8,10 +8,10 @@ from kazoo.protocol.connection import _CONNECTION_DROP
 
 from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Line, read_tree, run, take
 from tests.interop.conftest import Connect, Servers
-from tests.interop.processes import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import connect as open_client
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 
 def test_a_session_takes_its_ephemerals_and_watches_along(observed_ensemble: Servers, connect: Connect) -> None:
@@ -46,7 +46,7 @@ def test_a_mirror_beside_apaches_ensemble_is_exact_at_the_observer(observed_ense
 
     async def main() -> None:
         line = Line()
-        with anyio.fail_after(60):
+        with anyio.fail_after(DEADLINE_S):
             async with (
                 open_client(voter) as writer,
                 open_client(observer, dial=line.dial) as reader,

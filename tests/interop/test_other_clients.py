@@ -19,15 +19,15 @@ from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, set_data
 from tests.interop.shells import OpenShell
 from tests.trials import missing
+from tests.waiting import DEADLINE_S
 from zkstore.model.watches import EventType
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 CLI_MT = Path("/usr/lib/zookeeper/bin/cli_mt")
 NODE_PACKAGE = "node-zookeeper-client@1.1.3"
 NODE_PROGRAM = Path(__file__).with_name("node_client.js")
 AIOZK_PROGRAM = Path(__file__).with_name("aiozk_client.py")
-PROGRAM_S = 60.0
 
 
 # --- the C client ---------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ def play(server: ServerProcess, command: list[str], environment: dict[str, str])
         }
         server.kill()
         server.start()
-        out, _ = process.communicate("go on\n", timeout=PROGRAM_S)
+        out, _ = process.communicate("go on\n", timeout=DEADLINE_S)
         assert json.loads(out) == ["still there", [session_id, True]]
         assert process.returncode == 0
     finally:

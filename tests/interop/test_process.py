@@ -22,12 +22,13 @@ from pathlib import Path
 import pytest
 
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ENVIRONMENT, START_S, ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
 from tests.interop.raw import RawClient, create, set_data
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
 from zkstore.version import VERSION
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 
 def test_it_prints_one_line_when_it_serves(start_server: StartServer, tmp_path: Path) -> None:
@@ -61,7 +62,7 @@ def test_its_log_reads_like_sentences_on_a_terminal(tmp_path: Path) -> None:
     with process.stdout:
         assert process.stdout.readline()
     process.terminate()
-    assert process.wait(START_S) == 0
+    assert process.wait(DEADLINE_S) == 0
     text = os.read(ours, 10_000).decode()
     os.close(ours)
     assert re.search(r"\d\d:\d\d:\d\d\.\d{3} .*INFO.* a new data directory: the tree is empty\r\n", text)
@@ -202,7 +203,7 @@ def test_a_service_manager_is_told_of_start_and_stop(start_server: StartServer, 
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(address))
-        manager.settimeout(START_S)
+        manager.settimeout(DEADLINE_S)
         server = start_server(environment={"NOTIFY_SOCKET": str(address)})
         ready = manager.recv(1000).decode().splitlines()
         assert ready == ["READY=1", f"STATUS=serving clients at 127.0.0.1:{server.port}"]
@@ -230,7 +231,7 @@ def test_a_server_goes_with_its_terminal(tmp_path: Path) -> None:
     process.send_signal(signal.SIGHUP)
     wait_until(lambda: "there is nothing to reload" in log.read_text())
     os.close(ours)
-    assert process.wait(START_S) == 0
+    assert process.wait(DEADLINE_S) == 0
     assert (tmp_path / "data" / "clean").exists()
 
 
@@ -245,7 +246,7 @@ def test_a_server_serves_though_nobody_takes_its_line(tmp_path: Path) -> None:
         )
     wait_until(lambda: "stdout takes nothing (No space left on device). zkstore" in log.read_text())
     process.terminate()
-    assert process.wait(START_S) == 0
+    assert process.wait(DEADLINE_S) == 0
     assert "Traceback" not in log.read_text()
 
 
@@ -256,7 +257,7 @@ def test_a_member_is_started_before_its_ensemble_is(tmp_path: Path) -> None:
     config.write_text("\n".join([f"dataDir={tmp_path / 'data'}", "zkstore.myId=1", *lines]))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(tmp_path / "notify"))
-        manager.settimeout(START_S)
+        manager.settimeout(DEADLINE_S)
         process = subprocess.Popen(
             [sys.executable, "-m", "zkstore", "serve", str(config)],
             env={**ENVIRONMENT, "NOTIFY_SOCKET": str(tmp_path / "notify")},
@@ -264,7 +265,7 @@ def test_a_member_is_started_before_its_ensemble_is(tmp_path: Path) -> None:
         )
         assert manager.recv(1000) == b"READY=1\nSTATUS=no clients are served until there is a leader"
         process.terminate()
-        assert process.wait(START_S) == 0
+        assert process.wait(DEADLINE_S) == 0
 
 
 def test_it_takes_as_many_open_files_as_it_may(start_server: StartServer) -> None:
@@ -307,7 +308,7 @@ def test_sigint_while_it_starts_ends_it_without_a_traceback(tmp_path: Path) -> N
         )
         wait_until(lambda: (tmp_path / "data").exists() or process.poll() is not None)
         process.send_signal(signal.SIGINT)
-        code = process.wait(START_S)
+        code = process.wait(DEADLINE_S)
     assert code in (0, 130, -signal.SIGINT)
     assert "Traceback" not in log.read_text()
 
@@ -339,7 +340,7 @@ class FirstProcess:
         """Its exit code."""
         with self._process:
             try:
-                return self._process.wait(START_S)
+                return self._process.wait(DEADLINE_S)
             finally:
                 self._process.kill()
 

@@ -14,9 +14,10 @@ from kazoo.exceptions import KazooException
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create, greeting
+from tests.waiting import DEADLINE_S
 from zkstore.failpoints import VARIABLE
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 _ROOM_BYTES = 48 << 20
 
@@ -91,7 +92,7 @@ def test_without_descriptors_it_says_so_once_and_goes_on(start_server: StartServ
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(20)
+        thread.join(DEADLINE_S)
         assert not thread.is_alive(), "somebody was never let in"
     for client in clients:
         client.close()

@@ -11,10 +11,11 @@ from kazoo.exceptions import ConnectionLoss, KazooException
 from kazoo.retry import KazooRetry
 
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import WAIT_S, ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create
+from tests.waiting import DEADLINE_S, wait_until
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 
 def watch_states(client: KazooClient) -> list[str]:
@@ -66,7 +67,7 @@ def test_ephemerals_of_a_client_that_never_comes_back_go_after_the_restart(
     other = connect(server)
     assert other.exists("/e") is not None
     assert session in server.ask(b"dump")
-    wait_until(lambda: other.exists("/e") is None, within_s=7.5)
+    wait_until(lambda: other.exists("/e") is None)
     assert session not in server.ask(b"dump")
 
 
@@ -84,7 +85,7 @@ def test_retried_requests_pass_over_a_restart(server: ServerProcess, connect: Co
 def test_a_held_lock_is_still_held_after_a_restart(server: ServerProcess, connect: Connect) -> None:
     holder, waiting = connect(server), connect(server)
     lock = holder.Lock("/lock", "holder")
-    assert lock.acquire(timeout=WAIT_S)
+    assert lock.acquire(timeout=DEADLINE_S)
     states = watch_states(holder)
     server.kill()
     server.start()
@@ -92,7 +93,7 @@ def test_a_held_lock_is_still_held_after_a_restart(server: ServerProcess, connec
     other = waiting.Lock("/lock", "waiting")
     assert not waiting.retry(other.acquire, blocking=False)
     lock.release()
-    assert waiting.retry(other.acquire, timeout=WAIT_S)
+    assert waiting.retry(other.acquire, timeout=DEADLINE_S)
 
 
 def test_sequential_names_go_on_where_they_were(server: ServerProcess, connect: Connect) -> None:
@@ -144,7 +145,7 @@ def test_a_silent_session_expires_and_its_return_is_refused(server: ServerProces
         assert other.exists("/e", watch=gone.put)
         assert client.is_closed_by_server()
         session_id, password = client.session_id, client.password
-    gone.get(timeout=WAIT_S)
+    gone.get(timeout=DEADLINE_S)
     with RawClient(server.port) as client:
         client.session_id, client.password = session_id, password
         response = client.hello()
@@ -229,7 +230,7 @@ def test_writes_that_were_not_answered_may_be_tried_again(server: ServerProcess,
     server.kill()
     for number, creation in enumerate(pending):
         try:
-            creation.get(timeout=WAIT_S)
+            creation.get(timeout=DEADLINE_S)
             done.add(number)
         except KazooException:
             failed.add(number)

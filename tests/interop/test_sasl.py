@@ -12,8 +12,9 @@ from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import ACL, Id
 
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
 from tests.interop.shells import Said, zkcli
+from tests.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.interop
 
@@ -42,7 +43,7 @@ def refused(server: ServerProcess, password: str) -> None:
     """The server ends the connection for it. Kazoo tells so, or, if that came at once, that it has no connection."""
     client = kazoo(server, password)
     with pytest.raises((AuthFailedError, KazooTimeoutError)):
-        client.start(20)
+        client.start(DEADLINE_S)
         client.get("/")
     client.stop()
     client.close()
@@ -52,7 +53,7 @@ def refused(server: ServerProcess, password: str) -> None:
 
 def test_kazoo_logs_in(server: ServerProcess) -> None:
     client = kazoo(server, SECRET)
-    client.start(20)
+    client.start(DEADLINE_S)
     client.create("/mine", b"x", acl=[ACL(31, Id("auth", ""))])
     assert client.get_acls("/mine")[0] == [ACL(31, Id("sasl", "bob"))]
     assert client.get("/mine")[0] == b"x"
@@ -73,7 +74,7 @@ def test_a_user_who_is_added_to_the_file_logs_in_and_one_who_is_taken_out_does_n
     server.send(signal.SIGHUP)
     wait_until(lambda: server.logged("reloaded the file of users"))
     client = kazoo(server, "another secret")
-    client.start(20)
+    client.start(DEADLINE_S)
     assert client.exists("/") is not None
     client.stop()
     client.close()
@@ -108,12 +109,12 @@ def test_zkcli_with_another_password_is_refused(tmp_path: Path, server: ServerPr
 def test_who_does_not_log_in_is_turned_away_where_that_is_demanded(start_server: StartServer, users: Path) -> None:
     server = start_server("--sasl-users-file", str(users), "--require-sasl", "true")
     client = kazoo(server, SECRET)
-    client.start(20)
+    client.start(DEADLINE_S)
     assert client.exists("/")
     client.stop()
     client.close()
     stranger = KazooClient(server.hosts, connection_retry={"max_tries": 1}, command_retry={"max_tries": 1})
-    stranger.start(20)
+    stranger.start(DEADLINE_S)
     with pytest.raises(KazooException):
         stranger.get("/")
     stranger.stop()

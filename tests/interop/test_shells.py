@@ -11,7 +11,7 @@ from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess, run_zkstore
 from tests.interop.shells import Said, Shell, zkcli, zkstore_shell
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
 
 @pytest.fixture(params=[zkcli, zkstore_shell], ids=["zkCli", "zkstore-shell"])

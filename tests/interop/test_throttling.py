@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.interop.conftest import Connect, StartServer
-from tests.interop.processes import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.interop
 
@@ -38,7 +38,7 @@ def test_with_few_requests_under_way_all_are_carried_out_in_order(
         for number, client in enumerate(clients)
     ]
     for created in asked:
-        numbers = [int(result.get(timeout=20)[-10:]) for result in created]
+        numbers = [int(result.get(timeout=DEADLINE_S)[-10:]) for result in created]
         assert numbers == sorted(numbers)
     assert len(clients[0].get_children("/n")) == 800
     assert figure(clients[0], "zk_request_throttle_wait_count") > 0
@@ -46,7 +46,7 @@ def test_with_few_requests_under_way_all_are_carried_out_in_order(
 
 
 def is_turned_away(connection: socket.socket) -> bool:
-    connection.settimeout(10)
+    connection.settimeout(DEADLINE_S)
     try:
         return connection.recv(1) == b""
     except ConnectionResetError:

@@ -19,13 +19,13 @@ from kazoo.security import ACL, Id
 
 from tests.authority import Authority, parts
 from tests.interop.conftest import StartServer
-from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
 from tests.interop.shells import zkcli
+from tests.waiting import DEADLINE_S, wait_until
 from tools.contestants import BRIEF_JAVA
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
-SLOW_S: Final = 20.0
 
 # Debian's zookeeper.jar names all that its client needs but two of netty's parts.
 _JARS: Final = ":".join(f"/usr/share/java/{name}.jar" for name in ("zookeeper", "netty-resolver", "netty-codec"))
@@ -49,7 +49,10 @@ class SecureServer:
         """What it shows now."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        with socket.create_connection(("127.0.0.1", self.port), SLOW_S) as plain, context.wrap_socket(plain) as secure:
+        with (
+            socket.create_connection(("127.0.0.1", self.port), DEADLINE_S) as plain,
+            context.wrap_socket(plain) as secure,
+        ):
             shown = secure.getpeercert(binary_form=True)
         assert shown is not None
         return ssl.DER_cert_to_PEM_cert(shown)
@@ -79,7 +82,7 @@ def kazoo(server: SecureServer, authority: Authority, certificate: Path | None) 
 def started(*clients: KazooClient) -> Iterator[None]:
     try:
         for client in clients:
-            client.start(SLOW_S)
+            client.start(DEADLINE_S)
         yield
     finally:
         for client in clients:
@@ -122,7 +125,7 @@ def test_plain_clients_see_the_same_tree_and_not_what_is_kept_from_them(
             plain.get("/mine")
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_zkcli_comes_in(secure: SecureServer, authority: Authority) -> None:
     zkcli()  # which skips where Java's shell is not installed
     flags = [
@@ -137,7 +140,7 @@ def test_zkcli_comes_in(secure: SecureServer, authority: Authority) -> None:
         env=ENVIRONMENT,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert "hello" in said.stdout.splitlines()

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.authority import Authority
-from tests.interop.processes import ServerProcess, run_zkstore, wait_until
+from tests.interop.processes import ServerProcess, run_zkstore
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 GET_METRICS = b"GET /metrics HTTP/1.0\r\n\r\n"
@@ -61,7 +62,7 @@ class Port:
         """The cipher of a connection that is let in; None if it is refused."""
         context = self.authority.client_context(certificate)
         context.minimum_version = context.maximum_version = version
-        with socket.create_connection(("127.0.0.1", self.number), 30) as plain:
+        with socket.create_connection(("127.0.0.1", self.number), DEADLINE_S) as plain:
             try:
                 with context.wrap_socket(plain, server_hostname="127.0.0.1") as secure:
                     agreed = secure.cipher()

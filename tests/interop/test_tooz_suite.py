@@ -17,7 +17,7 @@ import pytest
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ENVIRONMENT
 
-pytestmark = [pytest.mark.interop, pytest.mark.thorough]
+pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
 
 _CHECKOUT: Final = Path(__file__).resolve().parents[2]
 _SUITE_S_MAX: Final = 300.0

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import logging
 import socket
-import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.interop.raw import create, greeting, request
 from tests.net.conftest import Caller, MakeWorld, World
+from tests.waiting import wait_until
 from zkstore.net import tcp_state
 from zkstore.wire.opcodes import XID_PING, Opcode
 
@@ -88,11 +88,13 @@ def test_clients_that_vanished_without_a_word_are_found_when_somebody_waits(worl
     callers = [world.join() for _ in range(3)]
     vanish(callers[0])
     vanish(callers[1])
-    until = time.monotonic() + 10
     assert world.call().is_hung_up_on
-    while len(world.port.connections) > 1 and time.monotonic() < until:
-        time.sleep(0.05)
+
+    def are_found() -> bool:
         world.turn()
+        return len(world.port.connections) <= 1
+
+    wait_until(are_found)
     newcomers = [world.call(), world.call()]
     for newcomer in newcomers:
         newcomer.say(greeting())

@@ -22,6 +22,8 @@ from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import XID_NOTIFICATION, XID_PING, Opcode
 from zkstore.wire.records import PathWatchRequest
 
+pytestmark = pytest.mark.request_path
+
 # --- receiving and answering ----------------------------------------------------------------------
 
 
@@ -221,6 +223,7 @@ def test_an_answer_that_does_not_fit_is_sent_as_the_client_reads(world: World) -
     assert connection.conversation.out_bytes == 0
 
 
+@pytest.mark.own_process
 def test_a_long_answer_is_not_copied_with_each_part_that_a_slow_client_reads(world: World) -> None:
     answer = bytes(8 << 20)
     world.replica.words[b"dump"] = lambda conversation, following: answer

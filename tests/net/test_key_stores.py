@@ -28,6 +28,8 @@ from tools.contestants import BRIEF_JAVA
 from zkstore.errors import ConfigError
 from zkstore.net.key_stores import AUTHORITY, REVOCATIONS, KeyFile, PemKind, load_identity, load_trust
 
+pytestmark = pytest.mark.thorough
+
 PASSWORD = "hunter2"
 
 
@@ -206,7 +208,6 @@ def test_a_store_that_says_nothing_of_the_ciphers_parameters_is_read(
 # --- Java's own program ---------------------------------------------------------------------------
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="Java's keytool is not installed")
 def test_what_keytool_makes_is_read_and_the_commands_in_messages_do_what_they_say(
     authority: Authority, tmp_path: Path
@@ -233,7 +234,6 @@ def test_what_keytool_makes_is_read_and_the_commands_in_messages_do_what_they_sa
     shake_hands(serves(named(tmp_path / "both.one.p12")), trusts(named(trust)))
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="Java's keytool is not installed")
 def test_one_pkcs12_store_of_java_holds_the_key_and_those_who_are_trusted(authority: Authority, tmp_path: Path) -> None:
     """Its certificates that only complete the key's chain are not trusted, as in Java."""

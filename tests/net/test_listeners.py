@@ -10,6 +10,8 @@ import pytest
 from zkstore.net.listeners import Listener, listen, listen_again, listen_instead, unmapped
 from zkstore.testing.ports import free_ports
 
+pytestmark = pytest.mark.localhost
+
 
 def test_port_0_picks_a_free_one() -> None:
     [listener] = listen("127.0.0.1", 0, None)

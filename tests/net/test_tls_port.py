@@ -19,6 +19,8 @@ from zkstore.net.connection import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption
 from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
 
+pytestmark = pytest.mark.request_path
+
 
 class SecureCaller(Caller):
     """A client that speaks TLS."""

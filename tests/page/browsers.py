@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from tests.interop.processes import ServerProcess, wait_until
+from tests.interop.processes import ServerProcess
+from tests.waiting import DEADLINE_MS, wait_until
 from zkstore.cli import local_servers
 
 _PORT = re.compile(r"answering over HTTP at 127\.0\.0\.1:(\d+)")
-WAIT_MS = 60_000.0
 """On a machine that has much else to do."""
 
 _PROGRAMS = ("chromium-headless-shell", "chromium", "google-chrome")
@@ -75,7 +75,7 @@ class PageServer(ServerProcess):
 def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bool = True) -> Page:
     """A new browser profile; the owner's has followed the server's link. What goes wrong in the page fails the test."""
     page = browser.new_context(viewport={"width": width, "height": 800}, locale="en-GB").new_page()
-    page.set_default_timeout(WAIT_MS)
+    page.set_default_timeout(DEADLINE_MS)
     page.on("pageerror", lambda error: pytest.fail(f"the page failed: {error}"))
     page.on("dialog", lambda dialog: pytest.fail(f"a script of somebody else ran: {dialog.message}"))
     for server in local_servers.running() if is_owner else ():

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from tests.page.pages import Browser, Live, live_page
+from tests.waiting import DEADLINE_S
 from zkstore.model import apply
 from zkstore.model.acl import ALL, Acl
 from zkstore.model.tree import Tree
@@ -35,7 +36,7 @@ async def listen(browser: Browser, nursery: trio.Nursery, name: str = "me") -> t
 
 async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
     """What is told next."""
-    with trio.fail_after(30):
+    with trio.fail_after(DEADLINE_S):
         async for piece in pieces:
             if piece.startswith(b"event: change"):
                 return json.loads(piece.split(b"data: ")[1])

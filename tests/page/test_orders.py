@@ -12,13 +12,14 @@ import trio
 
 from tests.page.pages import OWNER, Browser, live_page
 from tests.page.test_questions import ALICE
+from tests.waiting import DEADLINE_S
 from zkstore.client import Client
 from zkstore.client.restoring import executor
 from zkstore.model import acl as acls
 from zkstore.net.http.messages import Request
 from zkstore.page import parameters
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 
 
 async def tree(client: Client, top: str) -> dict[str, bytes | None]:
@@ -286,7 +287,7 @@ async def test_a_page_hears_of_what_it_shows_and_of_what_it_missed(tmp_path: Pat
         sender, receiver = trio.open_memory_channel[bytes](100)
         assert callable(response.content)
         nursery.start_soon(response.content, sender.send)
-        with trio.fail_after(30):
+        with trio.fail_after(DEADLINE_S):
             assert await browser.order("show", id="me", znodes={"/a": known, "/b": None}) == {}
             heard = []
             async for piece in receiver:

@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from tests.page.pages import OWNER, Browser, live_page
+from tests.waiting import DEADLINE_S
 from zkstore.admin.four_letter_words import words_of
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.configuration.config import Config
@@ -167,7 +168,7 @@ async def test_a_page_hears_no_more_once_its_visitor_has_logged_out(tmp_path: Pa
             if b"event: facts" in piece:
                 heard.set()
 
-        with trio.fail_after(60):
+        with trio.fail_after(DEADLINE_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(response.content, hear)
                 await heard.wait()

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.page.pages import OWNER, live_page
+from tests.waiting import DEADLINE_S
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.session.state import SessionState
 from zkstore.errors import BadVersionError
@@ -16,7 +17,7 @@ from zkstore.page import undo_review, writing
 from zkstore.past.asker import HistoryAsker
 from zkstore.past.undo import LiveUndo
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 
 READERS = [{"scheme": "world", "id": "anyone", "may": ["read", "admin"]}]
 
@@ -193,7 +194,7 @@ async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkey
         with page.at_work(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None
-        with trio.fail_after(20):
+        with trio.fail_after(DEADLINE_S):
             while client.state is not SessionState.CLOSED:
                 await trio.sleep(0.01)
 

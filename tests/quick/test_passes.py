@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
@@ -161,16 +160,7 @@ def test_plays_leave_no_objects_and_no_references_behind() -> None:
     assert printed.split() == ["0"] * (1 + len(leaks.SHARED))
 
 
-@pytest.fixture
-def no_other_thread() -> Iterator[None]:
-    """Other threads run only while this one waits. An allocation that is made to fail must not be one of theirs."""
-    interval_s = sys.getswitchinterval()
-    sys.setswitchinterval(60)
-    yield
-    sys.setswitchinterval(interval_s)
-
-
-@pytest.mark.usefixtures("no_other_thread")
+@pytest.mark.own_process
 @pytest.mark.parametrize("has_learner", [False, True])
 def test_any_allocation_may_fail(has_learner: bool) -> None:
     hooks = pytest.importorskip("_testcapi", reason="this Python cannot make allocations fail")

@@ -14,11 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from tools import archives
 from zkstore.cli.main import main as zkstore
 from zkstore.model.acl import digest_id
 from zkstore.testing.ports import free_ports
+
+pytestmark = [pytest.mark.heavy, pytest.mark.first]
 
 SUPER = "super:who may all"
 IDS = (1, 2, 3)
@@ -55,13 +57,13 @@ class Servers:
     def replace(self, number: int, release: str, how: signal.Signals = signal.SIGTERM) -> None:
         """End one, and start it as another release; returns when it serves."""
         self._running[number].send_signal(how)
-        self._running[number].wait(30)
+        self._running[number].wait(DEADLINE_S)
         self.start(number, release)
         self.wait_for(number)
 
     def wait_for(self, number: int) -> None:
         """Until it serves."""
-        wait_until(lambda: "Mode: " in self._srvr(number), within_s=60)
+        wait_until(lambda: "Mode: " in self._srvr(number))
 
     def leader_last(self) -> list[int]:
         """All of them in that order."""
@@ -74,7 +76,7 @@ class Servers:
             process.wait()
 
     def _srvr(self, number: int) -> str:
-        with suppress(OSError), socket.create_connection(("127.0.0.1", self._ports[number - 1]), 5) as link:
+        with suppress(OSError), socket.create_connection(("127.0.0.1", self._ports[number - 1]), DEADLINE_S) as link:
             link.sendall(b"srvr")
             return link.makefile("rb").read().decode()
         return ""
@@ -84,7 +86,7 @@ class Servers:
     ("how", "release"),
     [
         # CI tries each release and each way once.
-        pytest.param(how, release, marks=pytest.mark.thorough if (age + way) % 2 else pytest.mark.long)
+        pytest.param(how, release, marks=() if (age + way) % 2 else pytest.mark.long)
         for age, release in enumerate(archives.RELEASES)
         for way, how in enumerate((signal.SIGTERM, signal.SIGKILL))
     ],
@@ -113,7 +115,7 @@ def test_an_ensemble_that_has_gone_over_goes_back_to_a_release(
             servers.wait_for(number)
         for number in servers.leader_last():
             servers.replace(number, "today")
-        wait_until(lambda: status() == (6, False), within_s=60)
+        wait_until(lambda: status() == (6, False))
         assert zkstore(["shell", "--server", servers.hosts, "create", "/kept", "by all"]) == 0
         if release == archives.RELEASES[0]:  # The later ones speak version 6.
             assert zkstore(["downgrade", servers.hosts, "--timeout", "30000"]) == 0

@@ -47,7 +47,7 @@ def test_a_server_serves_it(tmp_path: Path, release: Path, name: str) -> None:
         assert {path: as_json(znode) for path, znode in everything(server.address).items()} == seen["znodes"]
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 @every_release
 def test_three_servers_serve_it(tmp_path: Path, release: Path) -> None:
     data, seen = unpacked(release, "ensemble", tmp_path)

@@ -16,6 +16,8 @@ from tools import archives
 from tools.proofs.nemesis.upgrading import Upgraded, upgrade
 from zkstore.version import VERSION
 
+pytestmark = [pytest.mark.heavy, pytest.mark.first]
+
 ORDERS = list(permutations((1, 2, 3)))
 STANDSTILL_US_MAX = 1_000_000
 SLACK = 20
@@ -35,7 +37,6 @@ def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) ->
     return upgraded
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("release", archives.RELEASES)
 def test_servers_are_upgraded_and_go_back_one_by_one_while_clients_write(
     tmp_path: Path, released_code: Callable[[str], Path], release: str

@@ -10,6 +10,10 @@ from tests.replica.client import Client
 from tests.replica.world import World
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    item.add_marker(pytest.mark.request_path)
+
+
 @pytest.fixture
 def world() -> World:
     """A fresh server."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import trio
 
+from tests.waiting import wait_until
 from tools.overflow_samples import QUEUE, import_queue
 from zkstore import limits
 from zkstore.cli.main import main as zkstore
@@ -19,6 +19,8 @@ from zkstore.model.acl import digest_id
 from zkstore.model.downgrade_order import DOWNGRADE, ORDER
 from zkstore.storage import directory as directories
 from zkstore.testing.servers import Ensemble, Server
+
+pytestmark = pytest.mark.thorough
 
 SUPER = b"super:who may all"
 Captured = pytest.CaptureFixture[str]
@@ -46,13 +48,7 @@ def format_of(server: Server) -> int:
     return version
 
 
-def wait_until(is_so: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + 60
-    while not is_so():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.02)
-
-
+@pytest.mark.heavy
 def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_taken_back(
     trio_of_servers: Ensemble, capsys: Captured
 ) -> None:
@@ -62,7 +58,8 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
     assert "servers can go back to the release before now" in capsys.readouterr().out
     wait_until(lambda: {format_of(server) for server in servers} == {1})
     trio_of_servers.leader().restart()
-    time.sleep(0.3)
+    wait_until(lambda: zkstore(["status", named]) == 0)
+    capsys.readouterr()
     assert zkstore(["status", named]) in (0, 1)
     assert "is kept there until `zkstore downgrade --cancel`: servers can go back" in capsys.readouterr().out
     assert {format_of(server) for server in servers} == {1}
@@ -72,6 +69,7 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
     assert "there is no downgrade to be taken back" in capsys.readouterr().out
 
 
+@pytest.mark.heavy
 def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers: Ensemble, capsys: Captured) -> None:
     servers, named = trio_of_servers.servers.values(), addresses(trio_of_servers)
     wait_until(lambda: {format_of(server) for server in servers} == {2})
@@ -83,6 +81,7 @@ def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers
     assert {format_of(server) for server in servers} == {2}
 
 
+@pytest.mark.heavy
 def test_only_super_may_order_it_or_take_it_back(trio_of_servers: Ensemble, capsys: Captured) -> None:
     named = addresses(trio_of_servers)
     assert zkstore(["downgrade", named, "--auth", "digest:bob:builder"]) == 1

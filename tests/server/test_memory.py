@@ -19,6 +19,7 @@ def test_what_the_process_holds_is_plausible() -> None:
     assert 1 << 20 < memory.resident_bytes() < 1 << 40
 
 
+@pytest.mark.own_process
 def test_more_is_held_when_more_is_taken() -> None:
     before = memory.resident_bytes()
     with mmap.mmap(-1, 64 << 20) as block:  # of its own: the heap may have so much left from earlier tests
@@ -26,6 +27,7 @@ def test_more_is_held_when_more_is_taken() -> None:
         assert memory.resident_bytes() - before > 32 << 20
 
 
+@pytest.mark.own_process
 def test_a_mapped_file_that_was_read_is_the_systems_memory(disk_path: Path) -> None:
     file = disk_path / "log"
     file.write_bytes(bytes(64 << 20))
@@ -35,6 +37,7 @@ def test_a_mapped_file_that_was_read_is_the_systems_memory(disk_path: Path) -> N
         assert memory.resident_bytes() - before < 32 << 20
 
 
+@pytest.mark.own_process
 def test_memory_that_is_shared_with_others_counts() -> None:
     before = memory.resident_bytes()
     with mmap.mmap(-1, 64 << 20, flags=mmap.MAP_SHARED | mmap.MAP_ANONYMOUS) as block:

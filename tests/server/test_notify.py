@@ -4,7 +4,6 @@ import logging
 import os
 import socket
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,13 +12,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.server import notify
 from zkstore.server.notify import ServiceManager
 
 
 def listen(address: str) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    listener.settimeout(60)
+    listener.settimeout(DEADLINE_S)
     listener.bind(address)
     return listener
 
@@ -122,8 +122,7 @@ class Work:
     def wait_for_looks(self) -> None:
         """So many that one would have led to something."""
         enough = self.looks + 5
-        while self.looks < enough:
-            time.sleep(0.001)
+        wait_until(lambda: self.looks >= enough)
 
 
 def test_more_time_is_asked_for_while_a_start_or_a_stop_goes_on_and_only_then(

@@ -15,6 +15,7 @@ import trio
 from pytest_trio import trio_fixture
 
 from tests.interop.raw import Reply, create, get_data, greeting, request
+from tests.waiting import DEADLINE_S, until
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.inspection.source import open_source
@@ -26,7 +27,7 @@ from zkstore.storage.store import Store
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.request_path]
 
 Join = Callable[..., Awaitable["Client"]]
 
@@ -68,7 +69,7 @@ class Client:
 @asynccontextmanager
 async def running(config: Config) -> AsyncIterator[Service]:
     """A service that serves; stopped in order at the end."""
-    with trio.fail_after(30):
+    with trio.fail_after(DEADLINE_S):
         async with open_service(config, lambda view: {}) as server, trio.open_nursery() as nursery:
             await nursery.start(server.run)
             yield server
@@ -90,12 +91,6 @@ async def join() -> AsyncIterator[Join]:
     yield join
     for client in clients:
         await client.close()
-
-
-async def until(holds: Callable[[], object]) -> None:
-    with trio.fail_after(20):
-        while not holds():
-            await trio.sleep(0.01)
 
 
 async def test_time_passes_as_often_as_containers_are_to_be_looked_at() -> None:

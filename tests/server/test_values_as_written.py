@@ -15,6 +15,8 @@ from zkstore.configuration.config import Config, load
 from zkstore.configuration.tidying import QUOTES, bare, tidied, words
 from zkstore.errors import ConfigError
 
+pytestmark = pytest.mark.thorough
+
 BARE = st.from_regex(r"/?[A-Za-z0-9_.-]+(/[A-Za-z0-9_. -]*[A-Za-z0-9_.-])*", fullmatch=True)
 WORDS = st.from_regex(r"[a-z][A-Za-z.]{0,9}", fullmatch=True)
 BLANKS = st.text(" \t", max_size=3)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import wait_until
 from zkstore import limits
 from zkstore.cli.main import main as zkstore
 from zkstore.storage import directory as directories
@@ -15,6 +16,8 @@ from zkstore.testing.servers import Ensemble, ServerFailedError
 from zkstore.version import VERSION
 from zkstore.wire import segment, versions
 from zkstore.wire.versions import Versions
+
+pytestmark = pytest.mark.heavy
 
 
 def status(ensemble: Ensemble, capsys: pytest.CaptureFixture[str]) -> dict[str, object]:
@@ -27,15 +30,15 @@ def status(ensemble: Ensemble, capsys: pytest.CaptureFixture[str]) -> dict[str, 
 
 def wait_for_version(ensemble: Ensemble, version: int, *, on_disk: int) -> None:
     """All servers have agreed on the one, and older releases find the other."""
-    deadline_s = time.monotonic() + 60
-    found: set[tuple[int, int]] = set()
-    while found != {(version, on_disk)}:
-        assert time.monotonic() < deadline_s, found
-        time.sleep(0.02)
+
+    def versions() -> set[tuple[int, int]]:
         found = set()
         for server in ensemble.servers.values():
             agreed = server.run(lambda service: service.member.members.ensemble_version)
             found.add((agreed, directories.ensemble_version(directories.locate(server.data_dir))))
+        return found
+
+    wait_until(lambda: versions() == {(version, on_disk)}, versions)
 
 
 def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(

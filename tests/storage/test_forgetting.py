@@ -29,6 +29,8 @@ from zkstore.storage.forgetting import forget, forget_offline
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 
+pytestmark = pytest.mark.thorough
+
 SECRET = b"hunter2!"
 LONG_SECRET = bytes(range(1, 251)) * 40
 PATH = b"/app/db"
@@ -358,7 +360,6 @@ def starts_and_can_be_told_again(image: Path) -> None:
     assert findings(image) == []
 
 
-@pytest.mark.thorough
 def test_after_a_crash_the_directory_starts_and_the_order_can_be_given_again(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory(dir=MEMORY) as folder:
         images = moments(Path(folder), monkeypatch)

@@ -113,6 +113,7 @@ def test_a_counter_below_zero_makes_it_an_image_that_the_first_release_refuses(t
     assert format_of() == 1
 
 
+@pytest.mark.own_process
 def test_a_loaded_znode_takes_little_more_than_its_path_and_data(tmp_path: Path) -> None:
     """It has one path, one record with its Stat, and an entry in two dicts. A second copy of its path would show."""
     count, data = 5_000, bytes(100)

@@ -17,7 +17,8 @@ import trio
 
 from tests.apache.ensemble import MEMBERS, Ensemble
 from tests.authority import Authority
-from tests.server.member.test_observed import Voter, records, wait_until
+from tests.server.member.test_observed import Voter, records
+from tests.waiting import wait_until
 from zkstore.cli import local_servers
 from zkstore.cli.takeover import plan
 from zkstore.cli.takeover.course import NewServers
@@ -31,6 +32,8 @@ from zkstore.takeover.succession import Founding, Place, SuccessionOrder
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 from zkstore.wire.segment import Segment
+
+pytestmark = pytest.mark.heavy
 
 NAME = "0123456789abcdef" * 2
 HOLD_MS = 60_000

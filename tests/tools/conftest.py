@@ -1,8 +1,9 @@
-"""Makes `tools` importable: it belongs to the checkout, not to the installed package."""
+"""The tests of the tools are all thorough."""
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
+import pytest
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    item.add_marker(pytest.mark.thorough)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.exchange.apache_server import require_apache
-from tests.interop.processes import wait_until
+from tests.waiting import wait_until
 from tools import apaches
 
 STARTER = """
@@ -33,19 +33,19 @@ def test_a_server_ends_with_the_process_that_started_it(tmp_path: Path) -> None:
     wait_until(lambda: not server.exists() or ") Z" in (server / "stat").read_text())
 
 
+@pytest.mark.heavy
 @pytest.mark.interop
-@pytest.mark.thorough
 def test_they_elect_another_leader_while_one_is_paused_and_take_it_back(tmp_path: Path) -> None:
     require_apache()
     with apaches.ensemble(tmp_path) as servers:
         first = servers.wait_until_serving()
         servers.kill(first, signal.SIGSTOP)
-        wait_until(lambda: servers.leader() not in (None, first), within_s=60)
+        wait_until(lambda: servers.leader() not in (None, first))
         servers.kill(first, signal.SIGCONT)
         second = servers.wait_until_serving()
         assert second != first
         servers.kill(second, signal.SIGKILL)
         servers.wait_for_end(second)
-        wait_until(lambda: servers.leader() not in (None, second), within_s=60)
+        wait_until(lambda: servers.leader() not in (None, second))
         servers.start(second)
         assert servers.wait_until_serving() != second

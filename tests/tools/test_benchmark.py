@@ -138,7 +138,6 @@ def test_the_total_is_read_from_callgrinds_file() -> None:
     assert instructions.total_of("events: Ir\nsummary: 1234\n\nfn=(1) main\n0 5\n") == 1234
 
 
-@pytest.mark.thorough
 def test_a_release_runs_its_own_code(tmp_path: Path) -> None:
     try:
         release = contestants.release(archives.RELEASES[0], tmp_path)
@@ -152,7 +151,6 @@ def test_a_release_runs_its_own_code(tmp_path: Path) -> None:
         server.wait_until_answers()
 
 
-@pytest.mark.thorough
 def test_recovery_begins_with_a_killed_server_whose_log_has_all_that_was_set(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

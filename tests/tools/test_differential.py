@@ -28,7 +28,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
         yield Pair(addresses)
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_apache_zookeeper_and_zkstore_answer_alike(pair: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     code = differential.compare(pair, range(1, 21), 60)
     assert code == 0, capsys.readouterr().out

@@ -33,7 +33,7 @@ def test_addresses_are_listed_with_commas() -> None:
         parse_addresses("a:1,b")
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 @pytest.mark.interop
 def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -> None:
     with ContestingEnsemble(contestants.zkstore(), tmp_path) as ensemble:

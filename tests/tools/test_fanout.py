@@ -42,7 +42,7 @@ def test_a_watcher_that_is_not_told_fails_the_measurement(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "watch", lambda socks: None)
-    monkeypatch.setattr(fanout, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(fanout, "DEADLINE_S", 0.05)
     with pytest.raises(LoadError, match="3 connections were not told"):
         fanout.run(server.address, 3, 1)
 
@@ -62,7 +62,6 @@ def test_a_load_lists_as_many_children_as_it_is_told(server: RunningServer) -> N
     assert result.requests > 0
 
 
-@pytest.mark.thorough
 def test_the_benchmark_has_a_row_for_each_number_of_watchers_and_one_for_their_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

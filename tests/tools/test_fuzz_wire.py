@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import DEADLINE_S
 from tools import fuzz_targets, fuzz_wire
 from tools.fuzz_targets import REQUESTS, attack, seeds, step
 from tools.fuzz_world import FuzzWorld
@@ -24,7 +25,7 @@ CORPUS = Path(__file__).parents[1] / "wire" / "corpus"
 
 def test_two_seconds_of_it_break_no_promise(tmp_path: Path) -> None:
     command = [sys.executable, fuzz_wire.__file__, "--seconds", "2", "--corpus", str(tmp_path)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -26,6 +26,7 @@ def test_a_txn_is_late_from_its_answer_until_a_reader_meets_its_zxid() -> None:
     assert sorted(round(lag_us, -2) for lag_us in tally.counts) == [0, 1000, 2000, 4000]
 
 
+@pytest.mark.heavy
 def test_every_set_is_followed_until_it_is_seen(tmp_path: Path) -> None:
     with RunningServer(contestants.zkstore(), tmp_path) as server:
         server.wait_until_answers()

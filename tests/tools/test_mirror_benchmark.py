@@ -5,13 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from tools import mirror_benchmark
 from tools.mirror_benchmark import CopyFigures
 
 
-@pytest.mark.thorough
 def test_a_short_run_has_every_figure_of_both_kinds_of_copy() -> None:
     command = [sys.executable, mirror_benchmark.__file__, "--znodes=20", "--clients=3", "--processes=2", "--writes=3"]
     done = subprocess.run([*command, "--minutes=1", "--only=mirror,kazoo"], capture_output=True, text=True, check=False)

@@ -106,8 +106,9 @@ async def test_a_gate_lets_nothing_through_while_it_holds_and_hangs_up_when_told
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.first
+@pytest.mark.heavy
 @pytest.mark.interop
-@pytest.mark.thorough
 def test_an_observer_keeps_all_that_an_ensemble_does_through_faults(capsys: pytest.CaptureFixture[str]) -> None:
     require_apache()
     assert observing.main(["--seconds", "20"]) == 0, capsys.readouterr().out

@@ -13,7 +13,6 @@ from tools.proofs.powercut import run
 from tools.proofs.powercut.run import Batch, BatchOutcome
 
 
-@pytest.mark.thorough
 def test_a_sound_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     report = tmp_path / "report.json"
     assert power_cuts.main(["--images", "60", "--loads", "first start", "--servers", "1", "--json", str(report)]) == 0

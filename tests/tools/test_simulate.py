@@ -8,13 +8,13 @@ import pty
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.waiting import DEADLINE_S, wait_until
 from tools import simulate
 from tools.proofs import workers
 from tools.proofs.workers import Died
@@ -78,7 +78,7 @@ def test_ctrl_c_ends_all_workers_and_reports_what_was_done(jobs: str) -> None:
             shown += os.read(ours, 4096)
         assert b"\n" not in shown
         os.killpg(run.pid, signal.SIGINT)
-        said, _ = run.communicate(timeout=120)
+        said, _ = run.communicate(timeout=DEADLINE_S)
     finally:
         if run.poll() is None:
             os.killpg(run.pid, signal.SIGKILL)
@@ -88,17 +88,14 @@ def test_ctrl_c_ends_all_workers_and_reports_what_was_done(jobs: str) -> None:
     rest = b"".join(_left_to_read(ours))
     os.close(ours)
     assert rest.endswith(b"\r\x1b[K") and b"Traceback" not in rest
-    assert _is_gone(run.pid)
+    wait_until(lambda: _is_gone(run.pid))  # What Python keeps beside its workers sees them end first.
 
 
 def _is_gone(group: int) -> bool:
-    """Within a moment: what Python keeps beside its workers sees them end first."""
-    for _ in range(200):
-        try:
-            os.killpg(group, 0)
-        except ProcessLookupError:
-            return True
-        time.sleep(0.05)
+    try:
+        os.killpg(group, 0)
+    except ProcessLookupError:
+        return True
     return False
 
 

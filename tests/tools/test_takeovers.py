@@ -106,8 +106,9 @@ def test_a_round_and_all_of_them_are_told_in_a_few_lines() -> None:
     assert "0.25 s in the median" in told and "reconnected once in 2 of 2" in told
 
 
+@pytest.mark.first
+@pytest.mark.heavy
 @pytest.mark.interop
-@pytest.mark.thorough
 def test_clients_lose_nothing_when_zkstore_takes_over(capsys: pytest.CaptureFixture[str]) -> None:
     require_apache()
     assert takeovers.main(["--rounds", "1"]) == 0, capsys.readouterr().out

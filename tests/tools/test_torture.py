@@ -12,7 +12,7 @@ from tools import torture
 BRIEF = ["--servers=1", "--copies=1", "--timeout-ms=1000", "--turns-a-round=20"]
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_the_recipes_keep_their_promises_through_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     faults = "--faults=lost-answers,pause-holder,block,kill"
     code = torture.main([*BRIEF, faults, "--turns=100", "--seed=1", f"--output={tmp_path}"])
@@ -23,7 +23,7 @@ def test_the_recipes_keep_their_promises_through_faults(tmp_path: Path, capsys: 
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_paused_holder_of_kazoos_lock_is_caught_writing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

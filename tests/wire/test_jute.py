@@ -58,6 +58,7 @@ def test_a_length_that_points_outside_is_refused(length: int) -> None:
         Reader(jute.int32(length) + b"abc").buffer()
 
 
+@pytest.mark.own_process
 def test_an_absurd_count_is_refused_before_anything_is_allocated() -> None:
     tracemalloc.start()
     with pytest.raises(TruncatedRecordError, match="2147483647 elements"):

@@ -16,6 +16,7 @@ from trio.testing import MockClock
 
 from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
+from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.transfers import RateLimit, Restoring
 from zkstore.configuration.config import Config
 from zkstore.net.http.messages import Request
@@ -36,7 +37,7 @@ def server() -> Iterator[Server]:
 @pytest.fixture
 def client(server: Server) -> Iterator[KazooClient]:
     client = KazooClient(server.address)
-    client.start()
+    client.start(DEADLINE_S)
     yield client
     client.stop()
     client.close()
@@ -46,7 +47,7 @@ def http(server: Server, path: str, body: bytes | None = None) -> tuple[int, dic
     at = f"http://127.0.0.1:{server.admin_port}/commands/{path}"  # type: ignore[attr-defined]
     request = urllib.request.Request(at, data=body, headers={"Authorization": "ip"})
     try:
-        with urllib.request.urlopen(request, timeout=60) as response:
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
             return response.status, dict(response.headers), response.read()
     except urllib.error.HTTPError as error:
         with error:
@@ -54,7 +55,7 @@ def http(server: Server, path: str, body: bytes | None = None) -> tuple[int, dic
 
 
 def metrics(server: Server) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{server.admin_port}/metrics", timeout=60) as response:  # type: ignore[attr-defined]
+    with urllib.request.urlopen(f"http://127.0.0.1:{server.admin_port}/metrics", timeout=DEADLINE_S) as response:  # type: ignore[attr-defined]
         return response.read().decode()
 
 

@@ -7,11 +7,10 @@ import shutil
 import socket
 import subprocess
 import threading
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -21,22 +20,14 @@ import pytest
 from tests.admin.metrics.names import DRAWN, FURTHER
 from tests.admin.metrics.official import OFFICIAL
 from tests.interop.raw import RawClient, create, get_data, set_data
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
 pytestmark = [
-    pytest.mark.thorough,
     pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Debian's package prometheus"),
+    pytest.mark.heavy,
 ]
-
-PATIENCE_S = 120.0
-
-
-def wait_for(question: Callable[[], bool], complaint: str) -> None:
-    give_up_s = time.monotonic() + PATIENCE_S
-    while not question():
-        assert time.monotonic() < give_up_s, complaint
-        time.sleep(0.2)
 
 
 class Prometheus:
@@ -70,7 +61,7 @@ class Prometheus:
         """Of its API; None while it does not answer."""
         url = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(query)}"
         try:
-            with urllib.request.urlopen(url, timeout=10) as answer:
+            with urllib.request.urlopen(url, timeout=DEADLINE_S) as answer:
                 return json.load(answer)["data"]
         except urllib.error.HTTPError as error:  # 503 while it starts. The error holds the socket open.
             error.close()
@@ -123,7 +114,7 @@ def prometheus(
     try:
         for worker in workers:
             worker.start()
-        wait_for(lambda: found.value("sum(up)") == 3, "not all servers are scraped")
+        wait_until(lambda: found.value("sum(up)") == 3, "not all servers are scraped")
         yield found
     finally:
         is_over.set()
@@ -158,22 +149,22 @@ def test_every_name_that_dashboards_ask_for_has_a_series(prometheus: Prometheus)
         names = set(prometheus.ask("label/__name__/values") or ())
         return {name for name in asked if not {name, f"{name}_count"} & names}
 
-    wait_for(lambda: not missing(), f"no series of {missing()}")
+    wait_until(lambda: not missing(), f"no series of {missing()}")
 
 
 def test_what_is_scraped_is_what_happens(prometheus: Prometheus) -> None:
-    wait_for(lambda: prometheus.value("sum(zkstore_leader)") == 1, "there is one leader")
-    wait_for(lambda: prometheus.value("sum(rate(op_count_set_data[10s]))") > 1, "writes are counted")
-    wait_for(lambda: prometheus.value("sum(rate(op_count_get_data_total[10s]))") > 1, "reads are counted")
-    wait_for(lambda: prometheus.value('max(updatelatency{quantile="0.5"})') >= 0, "writes take their time")
-    wait_for(lambda: prometheus.value("max(scrape_duration_seconds)") > 0, "scrapes are timed")
+    wait_until(lambda: prometheus.value("sum(zkstore_leader)") == 1, "there is one leader")
+    wait_until(lambda: prometheus.value("sum(rate(op_count_set_data[10s]))") > 1, "writes are counted")
+    wait_until(lambda: prometheus.value("sum(rate(op_count_get_data_total[10s]))") > 1, "reads are counted")
+    wait_until(lambda: prometheus.value('max(updatelatency{quantile="0.5"})') >= 0, "writes take their time")
+    wait_until(lambda: prometheus.value("max(scrape_duration_seconds)") > 0, "scrapes are timed")
 
 
 def test_the_official_alerts_are_evaluated_and_go_off_when_their_cause_is_made(
     prometheus: Prometheus, ensemble: tuple[dict[int, Server], dict[int, int]]
 ) -> None:
     servers, _ = ensemble
-    wait_for(lambda: prometheus.ask("rules") is not None, "rules can be asked for")
+    wait_until(lambda: prometheus.ask("rules") is not None, "rules can be asked for")
     healthy = {
         rule["name"] for group in prometheus.ask("rules")["groups"] for rule in group["rules"] if rule["health"] == "ok"
     }
@@ -181,7 +172,7 @@ def test_the_official_alerts_are_evaluated_and_go_off_when_their_cause_is_made(
     with ExitStack() as stack:
         for _ in range(310):
             stack.enter_context(socket.create_connection(("127.0.0.1", servers[1].port)))
-        wait_for(lambda: {"many_connections", "many_files"} <= prometheus.firing(), "too many connections")
+        wait_until(lambda: {"many_connections", "many_files"} <= prometheus.firing(), "too many connections")
     leader = next(server for server in servers.values() if server.mode == "leader")
     leader.crash()
-    wait_for(lambda: {"down", "election"} <= prometheus.firing(), "the leader is gone, and another is elected")
+    wait_until(lambda: {"down", "election"} <= prometheus.firing(), "the leader is gone, and another is elected")

@@ -22,6 +22,8 @@ from zkstore.cli.main import main as zkstore
 from zkstore.inspection import moments
 from zkstore.storage.store import Store
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Made:
@@ -185,7 +187,6 @@ def test_a_tree_is_drawn(made: Made) -> None:
     assert len(lines(made, "tree")) == len(made.states[made.end])
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("command", "limit"),
     [

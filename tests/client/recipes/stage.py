@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
 import uuid
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
@@ -12,6 +11,7 @@ import anyio
 from anyio.abc import SocketAttribute, SocketStream, TaskGroup
 from anyio.streams.buffered import BufferedByteReceiveStream
 
+from tests.waiting import until
 from zkstore.client import Client, connect
 from zkstore.errors import NoNodeError
 from zkstore.wire import jute
@@ -24,13 +24,6 @@ _GONE = (anyio.IncompleteRead, anyio.BrokenResourceError, anyio.ClosedResourceEr
 
 async def _frame(stream: BufferedByteReceiveStream) -> bytes:
     return await stream.receive_exactly(int.from_bytes(await stream.receive_exactly(4)))
-
-
-async def until(condition: Callable[[], Any]) -> None:
-    """Wait until `condition`, which may be async, is true."""
-    with anyio.fail_after(20):
-        while not (await result if inspect.isawaitable(result := condition()) else result):
-            await anyio.sleep(0.003)
 
 
 class Proxy:

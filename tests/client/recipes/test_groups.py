@@ -12,8 +12,9 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from tests.client.recipes.stage import Stage, open_stage, until
+from tests.client.recipes.stage import Stage, open_stage
 from tests.client.recipes.test_lock import both_loops, staged
+from tests.waiting import until
 from zkstore.client import Acl, ChangeKind, Endpoint, Instance, Registration, connect, connect_blocking
 from zkstore.client.recipes.mirror import Changes
 from zkstore.client.recipes.service_formats import read_instance, write_instance

@@ -15,7 +15,8 @@ import anyio.lowlevel
 import pytest
 from anyio.abc import TaskGroup
 
-from tests.client.recipes.stage import Stage, open_stage, until
+from tests.client.recipes.stage import Stage, open_stage
+from tests.waiting import DEADLINE_S, until
 from zkstore.client import Acl, Held, Lock, Stat, connect
 from zkstore.errors import (
     BadArgumentsError,
@@ -43,7 +44,7 @@ def staged(*backends: str, chroot: str | None = None) -> Callable[[Callable[[Sta
         @pytest.mark.parametrize("backend", backends)
         def run(port: int, backend: str) -> None:
             async def main() -> None:
-                with anyio.fail_after(60):
+                with anyio.fail_after(DEADLINE_S):
                     async with open_stage(port, chroot) as stage:
                         await test(stage)
 

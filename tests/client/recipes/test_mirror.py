@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from tests.exchange.apache_server import ApacheServer, require_apache
 from tests.interop.processes import run_zkstore
 from tests.trials import trials
+from tests.waiting import DEADLINE_S, until
 from zkstore.client import OPEN_ACL, Acl, Address, Change, ChangeKind, Client, Watch, Znode, connect, dial_tcp
 from zkstore.client.recipes import mirror as mirror_
 from zkstore.client.recipes import mirror_sources
@@ -94,7 +95,7 @@ async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Line]]:
     chroot, line = f"/test{next(_names)}", Line()
     async with connect(address) as client:
         await client.create(chroot)
-    with anyio.fail_after(30):
+    with anyio.fail_after(DEADLINE_S):
         async with connect(address + chroot) as writer, connect(address + chroot, dial=line.dial) as reader:
             yield writer, reader, line
             line.mend()
@@ -113,11 +114,6 @@ async def read_tree(client: Client, path: str) -> dict[str, Znode]:
 async def take(changes: AsyncIterator[Change], how_many: int) -> list[tuple[ChangeKind, str, bytes | None]]:
     taken = [await anext(changes) for _ in range(how_many)]
     return [(each.kind, each.path, each.znode.data) for each in taken]
-
-
-async def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        await anyio.sleep(0.005)
 
 
 def run(main: Callable[[], Awaitable[None]], backend: str = "trio") -> None:
@@ -539,7 +535,7 @@ def test_a_mirror_at_an_observer_resumes_after_the_observer_has_crashed(tmp_path
 
     async def main() -> None:
         line = Line()
-        with anyio.fail_after(60):
+        with anyio.fail_after(DEADLINE_S):
             async with (
                 connect(voter.address) as writer,
                 connect(observer.address, dial=line.dial) as reader,
@@ -564,12 +560,12 @@ def test_a_mirror_at_an_observer_resumes_after_the_observer_has_crashed(tmp_path
         run(main)
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_mirror_resumes_at_any_server_of_an_ensemble(zk_ensemble: Ensemble) -> None:
     async def main() -> None:
         leader, followers = zk_ensemble.leader(), zk_ensemble.followers()
         line = Line()
-        with anyio.fail_after(60):
+        with anyio.fail_after(DEADLINE_S):
             async with (
                 connect(leader.address) as writer,
                 connect(",".join(each.address for each in followers), dial=line.dial) as reader,

@@ -11,9 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.client.recipes.stage import Stage, until
+from tests.client.recipes.stage import Stage
 from tests.client.recipes.test_lock import staged
 from tests.client.recipes.test_work import drain, fail_once
+from tests.waiting import until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Held
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from tests.client.recipes.stage import Stage, until
+from tests.client.recipes.stage import Stage
 from tests.client.recipes.test_lock import both_loops, staged
+from tests.waiting import until
 from zkstore import manual
 from zkstore.client import Acl, InvalidSettingError, connect_blocking
 from zkstore.client.recipes import setting as setting_module

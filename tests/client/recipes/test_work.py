@@ -14,8 +14,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from kazoo.client import KazooClient
 
-from tests.client.recipes.stage import Stage, until
+from tests.client.recipes.stage import Stage
 from tests.client.recipes.test_lock import both_loops, port, staged  # noqa: F401
+from tests.waiting import until
 from zkstore.client import (
     OPEN_ACL,
     BarrierBrokenError,

@@ -17,6 +17,8 @@ from zkstore.exchange.apache import layout, recovery
 from zkstore.exchange.apache.recovery import Recovery
 from zkstore.model.record import stat_of
 
+pytestmark = pytest.mark.thorough
+
 
 def recovered(root: Path, up_to: int | None = None, *, ignores_digests: bool = False) -> Recovery:
     return recovery.recover(layout.find(root), lambda _: None, up_to_zxid=up_to, ignores_digests=ignores_digests)

@@ -16,6 +16,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.authority import Authority
+from tests.waiting import DEADLINE_S
 from zkstore.net.certificates import Certificates, TlsSettings
 from zkstore.net.http import events, json_text
 from zkstore.net.http.connection import Bounds
@@ -90,7 +91,7 @@ async def curl(*arguments: str) -> str:
 
 def ask(port: int, *requests: tuple[str, str, dict[str, str]]) -> list[tuple[int, dict[str, str], bytes]]:
     """All by one connection."""
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
         answers = []
         for method, path, headers in requests:
             connection.request(method, path, headers=headers)
@@ -251,6 +252,6 @@ async def test_who_does_not_finish_the_handshake_in_time_is_hung_up_on_without_a
         await trio.open_tcp_stream("127.0.0.1", port) as caller,
     ):
         await caller.send_all(b"\x16")
-        with trio.fail_after(30), suppress(trio.BrokenResourceError):
+        with trio.fail_after(DEADLINE_S), suppress(trio.BrokenResourceError):
             assert await caller.receive_some() == b""
     assert caplog.messages == []

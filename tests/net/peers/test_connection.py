@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.waiting import DEADLINE_S
 from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.connection import IN, OUT, ConnectionStage, Outbox, PeerConnection, PeerGoneError, tune
@@ -64,9 +65,9 @@ def test_a_reset_shows_in_receive_and_not_in_flush(pair: tuple[PeerConnection, s
     connection, theirs = pair
     connection.queue(Ack(ACK, 1))
     connection.flush()
-    select.select([theirs], [], [], 1)
+    select.select([theirs], [], [], DEADLINE_S)
     theirs.close()  # With a message in it that was not read: a reset.
-    select.select([connection.socket], [], [], 1)
+    select.select([connection.socket], [], [], DEADLINE_S)
     for _ in range(3):
         connection.queue(Ack(ACK, 2))
         connection.flush()
@@ -97,10 +98,10 @@ def test_the_last_words_go_out_and_what_comes_then_is_thrown_away(pair: tuple[Pe
     assert len(list(FrameReader(100).read(theirs.recv(100)))) == 1
     assert theirs.recv(100) == b""
     theirs.sendall(b"any bytes")
-    select.select([connection.socket], [], [], 1)
+    select.select([connection.socket], [], [], DEADLINE_S)
     assert list(connection.receive()) == []
     theirs.close()
-    select.select([connection.socket], [], [], 1)
+    select.select([connection.socket], [], [], DEADLINE_S)
     with pytest.raises(PeerGoneError, match="the other side has closed it"):
         list(connection.receive())
 

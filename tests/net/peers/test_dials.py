@@ -11,11 +11,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from tests.waiting import DEADLINE_S
 from zkstore.net.listeners import listen
 from zkstore.net.peers import dials
 from zkstore.net.peers.dials import Backoff, Dialler, SocketAddress
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.localhost]
 
 
 class Network:
@@ -130,7 +131,7 @@ async def test_name_servers_that_hang_hold_up_no_other_dial(monkeypatch: pytest.
 
     def getaddrinfo(host: str, port: int, **options: Any) -> Any:
         if host == "hangs.example.org" and not options.get("flags"):
-            answering.wait(30)
+            answering.wait(DEADLINE_S)
             raise socket.gaierror(-3, "Temporary failure in name resolution")
         return real("127.0.0.1" if host == "works.example.org" and not options.get("flags") else host, port, **options)
 

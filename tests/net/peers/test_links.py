@@ -11,6 +11,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, commit, ensemble_of, join, warnings_in
+from tests.waiting import DEADLINE_S
 from zkstore import limits
 from zkstore.wire.messages import FORWARD, PING, PONG, PROPOSE, REFUSAL, Forward, Ping, Pong, Propose, Refusal
 
@@ -276,7 +277,7 @@ async def test_it_runs_by_itself_where_nobody_turns_it() -> None:
     one, two = Server(1), Server(2)
     has_come = trio.Event()
     two.answer = lambda link, message: has_come.set()
-    with trio.fail_after(10):
+    with trio.fail_after(DEADLINE_S):
         async with trio.open_nursery() as nursery:
             for server in (one, two):
                 server.port.set_members({1: [one.address], 2: [two.address]})

@@ -10,6 +10,7 @@ import pytest
 from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, join, vote, warnings_in
+from tests.waiting import DEADLINE_S
 from zkstore import limits
 from zkstore.net.peers.frames import (
     GOSSIP,
@@ -198,9 +199,9 @@ class Impostor:
 
     def take_call(self) -> bytes:
         """The first words of the one who has dialled."""
-        self._listening.settimeout(10)
+        self._listening.settimeout(DEADLINE_S)
         self._called, _ = self._listening.accept()
-        self._called.settimeout(10)
+        self._called.settimeout(DEADLINE_S)
         return self.hear()
 
     def say(self, body: bytes) -> None:

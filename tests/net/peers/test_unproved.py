@@ -18,7 +18,7 @@ from zkstore.net.peers.links import Strangers
 from zkstore.wire import message_codec
 from zkstore.wire.messages import PONG, PROPOSE, VERSION, Pong, Propose
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 
 
 def _hello(sender: int = 2, receiver: int = 1, version: int = VERSION, ensemble_id: bytes = b"") -> bytes:

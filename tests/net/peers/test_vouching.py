@@ -15,7 +15,7 @@ from zkstore.net.listeners import Encryption
 from zkstore.net.peers.proof import EnsembleSecret
 from zkstore.net.peers.tls import CertificateNames
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 
 SECRET = EnsembleSecret(("0123456789abcdef",))
 
@@ -53,6 +53,7 @@ async def _tries(ensemble: Ensemble, mock_clock: MockClock) -> None:
     await ensemble.settle()
 
 
+@pytest.mark.localhost
 @pytest.mark.parametrize(
     ("line", "hosts"),
     [
@@ -101,6 +102,7 @@ async def test_names_do_not_count_where_that_is_said(authority: Authority, mock_
         await ensemble.link(1, 2)
 
 
+@pytest.mark.localhost
 @pytest.mark.parametrize(
     ("says", "hosts", "secret", "comes_in"),
     [

@@ -9,9 +9,10 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
-from tests.page.browsers import WAIT_MS, PageServer, chromium
+from tests.page.browsers import PageServer, chromium
+from tests.waiting import DEADLINE_MS, DEADLINE_S
 
-expect.set_options(timeout=WAIT_MS)
+expect.set_options(timeout=DEADLINE_MS)
 
 DATABASE = {"host": "db1.example", "pool": {"max": 20}, "id": 12345678901234567890}
 
@@ -42,7 +43,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
 @pytest.fixture
 def client(server: PageServer) -> Iterator[KazooClient]:
     client = KazooClient(server.hosts)
-    client.start()
+    client.start(DEADLINE_S)
     for name in client.get_children("/"):
         if name not in ("zookeeper", "many"):  # the latter would take minutes
             client.delete(f"/{name}", recursive=True)

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.page.browsers import PageServer, open_page, record
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 DATABASE = {"host": "db1.example", "pool": {"max": 20}, "id": 12345678901234567890}
 

@@ -8,7 +8,7 @@ from playwright.sync_api import Browser, Route, expect
 
 from tests.page.browsers import PageServer, open_page
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 
 def test_the_root_is_shown_as_it_is_after_a_start_elsewhere(

@@ -8,10 +8,11 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Request, expect
 
-from tests.page.browsers import WAIT_MS, PageServer, open_page, record
+from tests.page.browsers import PageServer, open_page, record
+from tests.waiting import DEADLINE_MS
 from zkstore.testing.servers.ensemble import Ensemble
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 HIDE = """(isHidden) => {
   Object.defineProperty(document, "hidden", { value: isHidden, configurable: true });
@@ -183,7 +184,7 @@ def test_as_many_tabs_are_open_as_somebody_likes(browser: Browser, server: PageS
     client.set("/app/database", b"changed meanwhile")
     for _ in range(6):
         page = first.context.new_page()
-        page.goto(server.address, timeout=WAIT_MS)
+        page.goto(server.address, timeout=DEADLINE_MS)
         expect(page.get_by_text("standalone")).to_be_visible()
         page.evaluate(HIDE, True)
     first.evaluate(HIDE, False)
@@ -196,7 +197,7 @@ def test_more_windows_are_seen_at_once_than_a_browser_has_connections(
     pages = [open_page(browser, f"{server.address}#/tree/app/database")]
     for _ in range(8):
         pages.append(pages[0].context.new_page())
-        pages[-1].goto(f"{server.address}#/tree/app/database", timeout=WAIT_MS)
+        pages[-1].goto(f"{server.address}#/tree/app/database", timeout=DEADLINE_MS)
         expect(pages[-1].get_by_text("standalone")).to_be_visible()
     client.set("/app/database", b"seen by all")
     for page in pages:

@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, expect
 from tests.page.browsers import PageServer, open_page, record
 from zkstore.page import web_page
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 ZONE = timezone(timedelta(hours=9))
 

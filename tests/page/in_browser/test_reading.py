@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, expect
 from tests.page.browsers import PageServer, open_page
 from zkstore.page import web_page
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.heavy
 
 
 def test_a_broken_gzip_shows_what_there_is_or_says_so(

@@ -17,6 +17,8 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import CreateRequest
 from zkstore.zab.effects import Append, GoOver
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.fixture
 def ensemble() -> Ensemble:

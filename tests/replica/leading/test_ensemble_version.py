@@ -16,6 +16,8 @@ from zkstore.wire.records import ReconfigRequest
 from zkstore.wire.versions import FIRST, Ability, Versions, attainable
 from zkstore.zab.membership import parse
 
+pytestmark = pytest.mark.thorough
+
 OLD, NEW = Ability(Versions(5, 5)), Ability(Versions(5, 6))
 ABILITIES = st.builds(Ability, st.builds(Versions, st.just(5), st.integers(5, 9)), st.booleans())
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from tests.storage.histories import History, create
+from tests.waiting import DEADLINE_S
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
@@ -59,7 +60,7 @@ def finish(disk: Disk, count: int) -> list[TaskReport]:
     """The next reports, as many."""
     reports: list[TaskReport] = []
     while len(reports) < count:
-        assert select.select([disk.descriptor], [], [], 10)[0], "the disk never reports"
+        assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
         reports += disk.take()
     return reports
 
@@ -88,7 +89,7 @@ def test_segments_that_wait_share_one_commit(
 
     def append_slowly(segments: Sequence[Segment]) -> None:
         is_begun.set()
-        assert gate.wait(10)
+        assert gate.wait(DEADLINE_S)
         commits.append(len(segments))
         append(segments)
 
@@ -97,7 +98,7 @@ def test_segments_that_wait_share_one_commit(
     disk.submit([Promise(3)])
     finish(disk, 1)
     disk.submit([Append(first)])
-    assert is_begun.wait(10)
+    assert is_begun.wait(DEADLINE_S)
     disk.submit([Append(segment) for segment in others])
     gate.set()
     finish(disk, 4)
@@ -258,7 +259,7 @@ def finish_all(disk: Disk) -> list[TaskReport]:
     """What the thread reports until it has nothing more to do."""
     reports: list[TaskReport] = []
     while disk.is_busy:
-        assert select.select([disk.descriptor], [], [], 10)[0], "the disk never reports"
+        assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
         reports += disk.take()
     return reports
 
@@ -302,12 +303,12 @@ def test_on_a_full_disk_it_stays_in_memory_and_is_written_once_there_is_space(
 ) -> None:
     full = FullDisk(store, monkeypatch)
     disk.submit(tasks[:2], are_safe=True)
-    assert full.has_refused.wait(10)
+    assert full.has_refused.wait(DEADLINE_S)
     assert disk.submit(tasks[2:], are_safe=True) == [TaskReport(task) for task in tasks[2:]]
     assert disk.owed
     full.has_space.set()
     while disk.owed:
-        assert select.select([disk.descriptor], [], [], 10)[0], "it is never written"
+        assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "it is never written"
         assert disk.take() == []
     assert store.log.end.zxid == tasks[-1].segment.last_zxid
     assert [record.message for record in caplog.records] == [
@@ -373,7 +374,7 @@ def test_what_follows_a_failure_was_never_reported_and_is_not_written(
     disk.submit([first])
     assert disk.submit([second], are_safe=True) == []
     while not (reports := disk.take()):
-        assert select.select([disk.descriptor], [], [], 10)[0], "the disk never reports"
+        assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
     assert [report.task for report in reports] == [first]
     assert reports[0].error is not None
     disk.forget()

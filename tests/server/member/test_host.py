@@ -12,6 +12,7 @@ from typing import Any, cast
 import pytest
 
 from tests.interop.raw import Reply, create, greeting
+from tests.waiting import DEADLINE_S
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica.conversation import Conversation
@@ -26,6 +27,8 @@ from zkstore.server.member.disk_tasks import Probe, TaskReport
 from zkstore.server.member.host import Batching, Host
 from zkstore.storage.store import Store
 from zkstore.wire.segment import Segment
+
+pytestmark = pytest.mark.request_path
 
 
 class Disk:
@@ -49,7 +52,7 @@ class Disk:
 
     def append(self, segments: Sequence[Segment]) -> None:
         self.is_asked.set()
-        assert self.gate.wait(10), "the test never let the disk write"
+        assert self.gate.wait(DEADLINE_S), "the test never let the disk write"
         self.threads.append(threading.current_thread().name)
         self.clock_s += self.takes_s
         failure = self.failures.pop(0) if self.failures else None
@@ -260,7 +263,7 @@ def test_a_full_disk_takes_nothing_back_that_is_durable_already(world: World) ->
     world.disk.failures = [None, DiskFullError("no space")]
     world.write(1)
     world.host.seal()
-    assert world.disk.is_asked.wait(10)
+    assert world.disk.is_asked.wait(DEADLINE_S)
     world.write(2)
     world.host.seal()
     world.disk.gate.set()

@@ -17,8 +17,9 @@ import trio
 from tests.interop.raw import create, get_data, request, set_data
 from tests.interop.raw import greeting as greet
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
-from tests.server.test_service import Client, until
+from tests.server.test_service import Client
 from tests.storage.histories import History, flip
+from tests.waiting import DEADLINE_S, until
 from zkstore import limits
 from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig
@@ -40,7 +41,7 @@ from zkstore.wire.segment import Segment
 from zkstore.zab.effects import Follow, Look, Note
 from zkstore.zab.membership import Membership, parse_member
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.trio, pytest.mark.heavy]
 
 IDS = (1, 2, 3)
 
@@ -68,7 +69,7 @@ def configs(tmp_path: Path) -> dict[int, Config]:
 @asynccontextmanager
 async def running(configs: dict[int, Config]) -> AsyncIterator[dict[int, Service]]:
     """All that are configured, once all of them serve."""
-    with trio.fail_after(60):
+    with trio.fail_after(DEADLINE_S):
         async with AsyncExitStack() as stack:
             opened = [await stack.enter_async_context(open_service(each, lambda view: {})) for each in configs.values()]
             services = dict(zip(configs, opened, strict=True))
@@ -196,7 +197,7 @@ async def test_a_server_whose_tree_differs_stops_and_says_how(configs: dict[int,
                 if isinstance(inner, InvariantError)
             )
 
-    with trio.fail_after(60):
+    with trio.fail_after(DEADLINE_S):
         async with AsyncExitStack() as stack:
             services = {
                 n: await stack.enter_async_context(open_service(each, lambda view: {})) for n, each in configs.items()
@@ -289,7 +290,7 @@ async def test_who_is_waited_for_is_said(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(neighbours, "_PATIENT_WITH_OTHERS_MS", 100)
-    with trio.fail_after(30):
+    with trio.fail_after(DEADLINE_S):
         async with open_service(configs[1], lambda view: {}) as service, trio.open_nursery() as nursery:
             await nursery.start(service.run)
             await until(lambda: "servers that are not reached: 2, 3" in caplog.text)

@@ -10,6 +10,8 @@ import pytest
 from zkstore.net.peers.dials import SocketAddress
 from zkstore.server.member import network_interfaces
 
+pytestmark = pytest.mark.localhost
+
 ALL = ("0.0.0.0",)
 HERE = {"127.0.0.1", "127.0.1.1", "::1", "10.0.0.1", "10.1.0.1", "fd00::1", "fe80::1"}
 HOSTS = {

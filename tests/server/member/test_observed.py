@@ -6,7 +6,7 @@ import logging
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from tests.apache import written
 from tests.apache.ensemble import Ensemble
 from tests.apache.leader import Leader
 from tests.apache.servers import copied
+from tests.waiting import wait_until
 from zkstore.apache import conversion
 from zkstore.errors import DiskFullError
 from zkstore.net.peers.dials import Backoff
@@ -25,7 +26,6 @@ from zkstore.storage.store import Store
 from zkstore.testing.servers.server import Server
 from zkstore.wire.segment import Segment
 
-WAIT_S = 60.0
 _PING_EVERY_S = 0.5
 
 
@@ -105,13 +105,6 @@ def voter() -> Iterator[Voter]:
 
 def records(server: Server) -> dict[bytes, bytes]:
     return server.run(lambda service: dict(service.replica.tree.records))
-
-
-def wait_until(is_so: Callable[[], bool]) -> None:
-    end_s = time.monotonic() + WAIT_S
-    while not is_so():
-        assert time.monotonic() < end_s, "it never came about"
-        time.sleep(0.01)
 
 
 def is_same(server: Server, ensemble: Ensemble) -> bool:
@@ -228,6 +221,7 @@ def test_a_server_with_a_voters_number_observes_under_another_one(voter: Voter, 
     assert voter.ensemble.learners[-1] >= 200
 
 
+@pytest.mark.localhost
 def test_voters_that_came_later_are_found_by_what_the_ensemble_says(voter: Voter, tmp_path: Path) -> None:
     later = Voter(voter.ensemble)
     host, _, port = later.address.rpartition(":")

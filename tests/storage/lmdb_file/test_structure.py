@@ -316,6 +316,7 @@ def test_no_single_bit_leads_to_anything_but_a_sentence(file: Path) -> None:
     structure.check(file)
 
 
+@pytest.mark.own_process
 def test_a_check_holds_only_a_small_part_of_the_large_values_at_a_time(tmp_path: Path) -> None:
     """A log is such a file. What its check takes, a server keeps after its start, on top of the tree."""
     with lmdb.open(str(tmp_path), max_dbs=1, map_size=64 << 20, sync=False) as env:

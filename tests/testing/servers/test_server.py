@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import socket
-import time
-from collections.abc import Callable
 from importlib.metadata import entry_points
 from pathlib import Path
 
@@ -13,6 +11,7 @@ import trio
 from kazoo.client import KazooClient, KazooState
 from kazoo.retry import KazooRetry
 
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client.client import connect
 from zkstore.errors import NoNodeError
 from zkstore.testing.ports import free_ports
@@ -23,15 +22,8 @@ pytest_plugins = ["pytester"]
 
 def client_of(address: str) -> KazooClient:
     client = KazooClient(address, connection_retry=KazooRetry(max_tries=-1, delay=0.01, max_delay=0.05))
-    client.start()
+    client.start(DEADLINE_S)
     return client
-
-
-def wait_for(question: Callable[[], bool]) -> None:
-    give_up_s = time.monotonic() + 60
-    while not question():
-        assert time.monotonic() < give_up_s
-        time.sleep(0.01)
 
 
 def test_what_was_answered_survives_a_crash_and_sessions_go_on() -> None:
@@ -67,7 +59,7 @@ def test_an_expired_session_loses_its_ephemerals_and_is_told() -> None:
         expired = client.client_id[0]
         assert server.sessions == [expired]
         server.expire(expired)
-        wait_for(lambda: KazooState.LOST in states and states[-1] == KazooState.CONNECTED)
+        wait_until(lambda: KazooState.LOST in states and states[-1] == KazooState.CONNECTED)
         assert client.exists("/mine") is None
         assert client.client_id[0] != expired
         with pytest.raises(KeyError, match="no session"):
@@ -83,7 +75,7 @@ def test_a_broken_connection_is_no_expiry() -> None:
         client.add_listener(states.append)
         session = client.client_id[0]
         server.disconnect(session)
-        wait_for(lambda: KazooState.CONNECTED in states)
+        wait_until(lambda: KazooState.CONNECTED in states)
         assert (states, client.client_id[0]) == ([KazooState.SUSPENDED, KazooState.CONNECTED], session)
         client.stop()
         client.close()
@@ -96,7 +88,7 @@ async def test_it_serves_trio_too() -> None:
             await client.create("/a", b"1")
             await trio.to_thread.run_sync(server.crash)
             await trio.to_thread.run_sync(server.start)
-            with trio.fail_after(20):
+            with trio.fail_after(DEADLINE_S):
                 assert (await client.get("/a"))[0] == b"1"
             with pytest.raises(NoNodeError):
                 await client.get("/b")
@@ -168,7 +160,7 @@ def test_a_partition_of_servers_that_are_not_there_is_refused(tmp_path: Path) ->
     ensemble.close()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_partition_outlasts_the_servers_that_it_cuts_off() -> None:
     with Ensemble(2) as ensemble:
         ensemble.partition([1], [2])
@@ -182,12 +174,12 @@ def test_a_partition_outlasts_the_servers_that_it_cuts_off() -> None:
         ensemble.wait_until_serving()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_a_member_that_lost_its_leader_is_waited_for_again() -> None:
     with Ensemble(2) as ensemble:
         member = ensemble.followers()[0]
         ensemble.partition([1], [2])
-        wait_for(lambda: not member.is_serving)
+        wait_until(lambda: not member.is_serving)
         with pytest.raises(ServerFailedError, match="does not serve clients"):
             member.wait_until_serving(timeout_s=0.1)
         ensemble.heal()
@@ -195,7 +187,7 @@ def test_a_member_that_lost_its_leader_is_waited_for_again() -> None:
         assert member.is_serving
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_three_servers_survive_their_leader_and_a_partition() -> None:
     with Ensemble(3) as ensemble:
         client = client_of(ensemble.address)
@@ -209,7 +201,7 @@ def test_three_servers_survive_their_leader_and_a_partition() -> None:
         old = ensemble.leader()
         others = [number for number in ensemble.servers if number != old.server_id]
         ensemble.partition(others)
-        wait_for(lambda: old.mode != "leader" and any(ensemble[number].mode == "leader" for number in others))
+        wait_until(lambda: old.mode != "leader" and any(ensemble[number].mode == "leader" for number in others))
         client.retry(client.set, "/a", b"3")
         ensemble.heal()
         ensemble.wait_until_serving()
@@ -222,12 +214,12 @@ def test_three_servers_survive_their_leader_and_a_partition() -> None:
             one.close()
         expired = client.client_id[0]
         ensemble.expire(expired)
-        wait_for(lambda: client.client_id is not None and client.client_id[0] not in (0, expired))
+        wait_until(lambda: client.client_id is not None and client.client_id[0] not in (0, expired))
         client.stop()
         client.close()
 
 
-@pytest.mark.thorough
+@pytest.mark.heavy
 def test_the_fixtures_are_there_for_everybody(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     pytester.makepyfile(
         """

@@ -7,12 +7,13 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 import pytest
+
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 USUAL_BASE = (ROOT / "tools/image/Containerfile").read_text().partition("ARG BASE=")[2].split()[0]
@@ -187,8 +188,5 @@ def give_it_a_folder_of_the_hosts(podman: Podman, folder: Path) -> None:
 
 
 def await_serving(podman: Podman) -> None:
-    for _ in range(60):
-        if "Mode: standalone" in podman("exec", "my-zk", "sh", "-c", "zkServer.sh status || true"):
-            return
-        time.sleep(0.5)
-    pytest.fail(podman("logs", "my-zk"))
+    status = ("exec", "my-zk", "sh", "-c", "zkServer.sh status || true")
+    wait_until(lambda: "Mode: standalone" in podman(*status), lambda: podman("logs", "my-zk"))

@@ -25,7 +25,6 @@ def violations_without(focus: Focus | None, is_bare: bool, seed: int) -> tuple[V
     return simulation.run(case_of(seed, focus, is_bare=is_bare)).violations
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("shown", EXHIBITS, ids=by_name)
 def test_a_bug_of_the_past_is_found_and_nothing_else(shown: Exhibit) -> None:
     found = shown.search()

@@ -151,7 +151,6 @@ def _a_digest_that_forgets_deletions(patch: Patch) -> None:
     patch.setattr(RunHistory, "__init__", note)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("put_in", "rules"),
     [

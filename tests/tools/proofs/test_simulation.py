@@ -26,6 +26,8 @@ from tools.proofs.workers import Run
 from zkstore import quick
 from zkstore.replica.leading.leader import Leading
 
+pytestmark = [pytest.mark.first, pytest.mark.request_path]
+
 ROOT = Path(__file__).parents[3]
 REPEATED = (0, 5)
 FULL = 14

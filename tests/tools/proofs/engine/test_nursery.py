@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.waiting import wait_until
 from tools.proofs.engine import clock
 from tools.proofs.engine.nursery import Child, Nursery
 
@@ -29,10 +29,8 @@ def start(nursery: Nursery, root: Path, *arguments: str) -> Child:
 
 def serve(nursery: Nursery, root: Path) -> Child:
     child = start(nursery, root, "serve", "--data-dir", str(root / "data"), "--client-port", "0")
-    until_s = time.monotonic() + 60
-    while "serves clients" not in (root / "log").read_text():
-        assert child.poll() is None, (root / "log").read_text()
-        assert time.monotonic() < until_s
+    wait_until(lambda: "serves clients" in (root / "log").read_text() or child.poll() is not None)
+    assert child.poll() is None, (root / "log").read_text()
     return child
 
 

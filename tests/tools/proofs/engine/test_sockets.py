@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.waiting import DEADLINE_S
 from tools.proofs.engine.sockets import Sockets
 
 PATIENCE_US = 5_000_000
@@ -29,7 +30,7 @@ class Listening:
 @pytest.fixture
 def server() -> Iterator[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        listening.settimeout(60)
+        listening.settimeout(DEADLINE_S)
         yield listening
 
 
@@ -54,7 +55,7 @@ def test_bytes_go_there_and_back_whether_the_connection_stands_yet_or_not(
     wire.send(b"early")
     accepted, _ = server.accept()
     with accepted:
-        accepted.settimeout(60)
+        accepted.settimeout(DEADLINE_S)
         sockets.run(sockets.now_us + 20_000)
         wire.send(b", late")
         assert accepted.recv(len(b"early, late"), socket.MSG_WAITALL) == b"early, late"
@@ -88,7 +89,7 @@ def test_who_closes_is_told_nothing(sockets: Sockets, server: socket.socket) -> 
     wire.send(b"last")
     wire.close()
     with accepted:
-        accepted.settimeout(60)
+        accepted.settimeout(DEADLINE_S)
         assert accepted.recv(100) == b"last"
         assert accepted.recv(100) == b""
     sockets.run(sockets.now_us + 20_000)

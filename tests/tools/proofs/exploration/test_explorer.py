@@ -22,7 +22,6 @@ def test_no_course_breaks_an_invariant(name: str) -> None:
     assert report.states >= trials(2_000)
 
 
-@pytest.mark.thorough
 def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
     exploration, start = SCENARIOS["left behind"].begin()
     report = exploration.explore(start, states_max=20_000)

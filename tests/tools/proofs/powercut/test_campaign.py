@@ -30,7 +30,6 @@ def test_a_load_survives_power_cuts(load: str, tmp_path: Path) -> None:
     assert wrong(recording, tmp_path / "image", IMAGES) == []
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["nothing", "drawn"])
 @pytest.mark.parametrize("load", ["appends", "checkpoints", "installs"])
 def test_a_start_after_a_power_cut_survives_another_one(load: str, kind: str, tmp_path: Path) -> None:
@@ -41,7 +40,6 @@ def test_a_start_after_a_power_cut_survives_another_one(load: str, kind: str, tm
     assert wrong(recovery, tmp_path / "image", IMAGES) == []
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, 1])
 def test_a_damaged_member_that_begins_anew_knows_that_it_lost_something(seed: int, tmp_path: Path) -> None:
     recording = loads.record(loads.DAMAGED_MEMBER, seed, tmp_path / "recorded")
@@ -73,7 +71,6 @@ def test_a_plan_makes_the_same_image_again(tmp_path: Path) -> None:
     assert image_of(recording, plan) == image_of(Recording.load(tmp_path / "saved"), plan)
 
 
-@pytest.mark.thorough
 def test_checkpoints_are_spoilt_where_there_is_a_second_way_back(tmp_path: Path) -> None:
     campaign = Campaign(loads.record("checkpoints", 0, tmp_path / "recorded"), tmp_path / "image")
     assert list(campaign.run(250)) == []

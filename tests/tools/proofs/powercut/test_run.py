@@ -35,7 +35,6 @@ def test_batches_take_turns_with_loads_and_seeds(tmp_path: Path) -> None:
     assert len({one.scratch for one in taken}) == 4
 
 
-@pytest.mark.thorough
 def test_a_real_server_on_an_image_has_what_was_appended(tmp_path: Path) -> None:
     recording = loads.record("first start", 0, tmp_path / "recorded")
     plan = PowerCut(len(recording.events), "nothing", 0)
@@ -105,7 +104,6 @@ def test_the_newest_zxid_in_the_answers_is_what_clients_were_told() -> None:
     assert served._told(3, b"imok") is None
 
 
-@pytest.mark.thorough
 def test_a_server_under_clients_survives_power_cuts(tmp_path: Path) -> None:
     [recording] = served.record("server", 0, tmp_path / "recorded")
     kinds = {event.kind for event in recording.events if isinstance(event, Milestone)}

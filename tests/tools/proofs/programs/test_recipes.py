@@ -40,7 +40,6 @@ def by_function(trap: Exhibit) -> str:
     return trap.build.__name__
 
 
-@pytest.mark.thorough
 def test_every_recipe_keeps_every_rule_through_all_faults() -> None:
     checks: Counter[str] = Counter()
     for seed in range(len(world.CASTS)):
@@ -50,7 +49,6 @@ def test_every_recipe_keeps_every_rule_through_all_faults() -> None:
     assert [rule for rule in RECIPE_RULES if not checks[rule]] == []
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("trap", TRAPS, ids=by_function)
 def test_a_trap_is_found(trap: Exhibit) -> None:
     first = FOUND_BY[by_function(trap)]
@@ -66,7 +64,6 @@ def test_the_seed_that_finds_a_trap_is_sound_without_it(trap: Exhibit) -> None:
     assert not simulation.run(trap.case(found.seed)).violations
 
 
-@pytest.mark.thorough
 def test_a_stored_case_gives_the_same_run_as_its_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["--recipes", "--seed", "0"]) == 0
     said = capsys.readouterr().out

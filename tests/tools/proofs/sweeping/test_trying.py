@@ -39,7 +39,6 @@ def test_an_undamaged_copy_is_what_was_written(sample: Sample, tmp_path: Path) -
     assert (found.outcome, found.text) == (SAME, "")
 
 
-@pytest.mark.thorough
 def test_whatever_is_spoilt_a_start_finds_it_and_names_it(sample: Sample, tmp_path: Path) -> None:
     """Some of all damages, chosen anew whenever there is another number of them."""
     every = list(damages(sample, Random(1), flips=100))

@@ -39,7 +39,6 @@ def test_an_ensemble_breaks_no_rule(worlds: list[ServingWorld]) -> None:
     assert [text for world in worlds for text in _wrong(world)] == []
 
 
-@pytest.mark.thorough
 def test_every_rule_is_looked_at(worlds: list[ServingWorld]) -> None:
     counts: Counter[str] = Counter()
     further = map(_run, range(SEEDS.stop, SEEDS.start + SEEDS_MAX))
@@ -86,7 +85,6 @@ def _a_new_leader_that_gives_sessions_less_time(patch: Patch) -> None:
     patch.setattr(Leading, "__init__", hurry)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("put_in", "rule", "first_seed"),
     [

@@ -1,0 +1,36 @@
+"""The marker `own_process`: the test runs in a pytest of its own, because it changes or measures its whole process.
+
+A worker has threads, and keeps what earlier tests left: memory, descriptors, signal handlers.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import pytest
+
+IS_CHILD: Final = "TESTS_IN_OWN_PROCESS"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    if not pyfuncitem.get_closest_marker("own_process") or IS_CHILD in os.environ:
+        return None
+    test = f"{pyfuncitem.path}::{pyfuncitem.nodeid.partition('::')[2]}"
+    with TemporaryDirectory() as folder:
+        done = subprocess.run(
+            [sys.executable, "-m", "pytest", "-n0", "-qrs", "-m", "long or not long", f"--basetemp={folder}", test],
+            env=os.environ | {IS_CHILD: "true"},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+    if done.returncode:
+        pytest.fail(done.stdout + done.stderr, pytrace=False)
+    if "\nSKIPPED" in done.stdout:
+        pytest.skip(done.stdout.partition("\nSKIPPED")[2].splitlines()[0])
+    return True

@@ -1,0 +1,59 @@
+"""Which tests a run takes. Markers alone decide; pyproject.toml says what each means.
+
+A plain `pytest` runs before every change, so it leaves out the `thorough` and the `heavy` tests. To run these, set
+`CI=true`, name their marker with `-m`, or name their file. The `long` tests run only with `-m long`.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.trials import IN_CI
+from zkstore import quick
+from zkstore.testing import environment
+
+SLOW: Final = frozenset({"thorough", "heavy"})
+
+AGAIN: Final = {"without-passes": "request_path", "other-hosts": "localhost"}
+"""CI's later runs, and the marker of the tests that each takes."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--again", choices=list(AGAIN), help="take the tests that CI runs a second time in this way")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.option.again == "without-passes" and (environment.allows_compiled() or not IN_CI):
+        raise pytest.UsageError("--again=without-passes needs CI=true and ZKSTORE_COMPILED=false")
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    lines = [f"the C extension is {'not used' if quick.passes is None else 'used'}"]
+    return lines if _takes_slow_tests(config) else [*lines, "slow tests are left out; CI=true runs them too"]
+
+
+def _asked_markers(config: pytest.Config) -> set[str]:
+    return set(re.findall(r"\w+", config.option.markexpr))
+
+
+def _takes_slow_tests(config: pytest.Config) -> bool:
+    return IN_CI or bool(config.option.again) or not SLOW.isdisjoint(_asked_markers(config))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Runs after `-m` and `-k` have selected."""
+    named = {Path(argument.partition("::")[0]).resolve() for argument in config.args}
+    markers = {item: {marker.name for marker in item.iter_markers()} for item in items}
+    taken = [item for item in items if "long" not in markers[item] or "long" in _asked_markers(config)]
+    if config.option.again:
+        taken = [item for item in taken if AGAIN[config.option.again] in markers[item]]
+    if not _takes_slow_tests(config) and "long" not in _asked_markers(config):
+        # If you ask for nothing but slow tests, you want them.
+        taken = [item for item in taken if SLOW.isdisjoint(markers[item]) or item.path in named] or taken
+    config.hook.pytest_deselected(items=list(markers.keys() - set(taken)))
+    items[:] = taken

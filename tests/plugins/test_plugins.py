@@ -1,0 +1,89 @@
+"""Which tests a run takes, how many run at once, and which get a process of their own."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from itertools import accumulate
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.thorough
+
+ROOT = Path(__file__).parents[2]
+
+MARKED = """
+import pytest
+def test_plain(): pass
+@pytest.mark.thorough
+def test_thorough(): pass
+@pytest.mark.heavy
+def test_heavy(): pass
+@pytest.mark.thorough
+@pytest.mark.long
+def test_long(): pass
+@pytest.mark.request_path
+def test_request(): pass
+"""
+
+CROWD = """
+import os, time, pytest
+@pytest.mark.parametrize("weight", [pytest.param(2, marks=pytest.mark.heavy), 1] * 6)
+def test_one(weight):
+    with open("weights", "a", buffering=1) as file:
+        file.write(f"{weight}\\n")
+        time.sleep(0.05)
+        file.write(f"{-weight}\\n")
+"""
+
+APART = """
+import os, pytest
+@pytest.mark.own_process
+@pytest.mark.parametrize("number", [1, 2])
+def test_changes_its_process(number):
+    os.environ["CHANGED"] = "yes"
+    assert number == 1, "the second one fails"
+def test_finds_its_process_unchanged():
+    assert "CHANGED" not in os.environ
+"""
+
+
+def output_of(folder: Path, source: str, *arguments: str, **variables: str) -> str:
+    """What pytest prints for a suite of one file, with this project's plugins and settings."""
+    (folder / "tests").mkdir()
+    (folder / "tests/test_it.py").write_text(source)
+    (folder / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text().replace('["."]', f'["{ROOT}"]'))
+    plugins = ",".join(f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process"))
+    environ = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_PLUGINS": plugins, "CI": "true"} | variables
+    command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={folder / 'temporary'}", *arguments]
+    return subprocess.run(command, cwd=folder, env=environ, text=True, stdout=subprocess.PIPE, check=False).stdout
+
+
+@pytest.mark.parametrize(
+    ("ci", "arguments", "taken"),
+    [
+        ("", "", "plain request"),
+        ("true", "", "plain thorough heavy request"),
+        ("", "-m thorough", "thorough"),
+        ("", "-m long", "long"),
+        ("", "-k test_heavy", "heavy"),
+        ("", "tests/test_it.py", "plain thorough heavy request"),
+        ("true", "--again=without-passes", "request"),
+    ],
+)
+def test_markers_select_the_tests(tmp_path: Path, ci: str, arguments: str, taken: str) -> None:
+    listed = output_of(tmp_path, MARKED, "-n0", "--co", *arguments.split(), CI=ci, ZKSTORE_COMPILED="false")
+    assert [line.partition("::test_")[2] for line in listed.splitlines() if "::" in line] == taken.split()
+
+
+def test_a_heavy_test_takes_the_place_of_two_workers(tmp_path: Path) -> None:
+    assert "12 passed" in output_of(tmp_path, CROWD, "-n3")
+    assert max(accumulate(map(int, (tmp_path / "weights").read_text().split()))) <= 3
+
+
+def test_a_test_in_its_own_process_leaves_the_worker_unchanged_and_can_fail(tmp_path: Path) -> None:
+    printed = output_of(tmp_path, APART, "-n0")
+    assert "1 failed, 2 passed" in printed
+    assert "the second one fails" in printed
