@@ -18,7 +18,7 @@ ROOT: Final = Path(__file__).parents[1]
 SAMPLES: Final = ROOT / "data" / "samples" / "released"
 """A folder for each release, named by its commit."""
 
-RELEASES: Final = ("82d0f0f", "be0b7510")
+RELEASES: Final = ("82d0f0f", "be0b7510", "735a9d00")
 """Their commits, oldest first."""
 
 
