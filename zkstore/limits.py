@@ -96,6 +96,9 @@ PEER_HELLO_BYTES_MAX: Final = 2_048
 """Largest first frame of a connection between servers; four addresses fit, and a refusal with its reason. Only a proven
 member may send more."""
 
+PEER_HOST_BYTES_MAX: Final = 255
+"""A host in that frame: as long as a name in the domain name system."""
+
 PEER_VOTE_BYTES_MAX: Final = 1 << 10
 """Largest message of an election; a vote is a tenth of it."""
 
@@ -132,6 +135,13 @@ on a gigabit network. What does not fit is read from the log later."""
 CATCH_UP_TXNS_MAX: Final = 200_000
 """A learner that lacks no more txns than this is always sent them: some two seconds of its processor, and it keeps its
 own history. Beyond that, one that lacks more than two for each znode is sent the tree, which takes it less time."""
+
+FORWARDED_BYTES_MAX: Final = PEER_UNSENT_BYTES_MAX // 4
+"""Requests that a learner has sent to its leader, and that have not come back. Further ones wait at the learner, so
+that no crowd of clients fills the link up to `PEER_UNSENT_BYTES_MAX`."""
+
+WAITING_IDENTITIES_BYTES_MAX: Final = 4 << 20
+"""A connection's identities travel with each of its writes. It is not read while its waiting requests carry more."""
 
 IN_FLIGHT_SEGMENTS_MAX: Final = 64
 IN_FLIGHT_BYTES_MAX: Final = 64 << 20

@@ -105,3 +105,12 @@ def test_a_bad_line_among_all_members_is_named() -> None:
         replaced("server.1=a:1:2,dataDir=/x", version=9)
     with pytest.raises(ConfigError, match=r"new members line 2: server.1 and server.2 both use a:1"):
         replaced("server.1=a:1:2,server.2=a:1:3", version=9)
+
+
+@pytest.mark.parametrize("host", ["h" * 256, "€" * 86])
+def test_no_server_gets_a_host_that_its_greeting_cannot_carry(host: str) -> None:
+    lines = f"server.1=one:2888:3888;2181,server.2=two:2888:3888|{host}:2888:3888;2181"
+    with pytest.raises(
+        ConfigError, match=r"a host of server.2 has 25\d bytes; give a name or an address of at most 255"
+    ):
+        replaced(lines, version=1)

@@ -49,6 +49,7 @@ class Conversation:
             None where there is nothing to say.
         peer: the other side's address, host and port.
         identities: those that the client has proved; the first is where it comes from.
+        identities_bytes: the size of those that it has proved, which a learner forwards with each write.
         withheld: by one-shot watch, the event that the client may not hear and the znode's ACL (`clients.events`).
         sasl: a log-in by SASL that has begun.
         inbox: bytes that were received and not looked at for good.
@@ -70,6 +71,7 @@ class Conversation:
         "held",
         "held_bytes",
         "identities",
+        "identities_bytes",
         "inbox",
         "is_local",
         "is_vouched_for",
@@ -128,6 +130,7 @@ class Conversation:
         self.is_vouched_for = False
         self.timeout_ms = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)
+        self.identities_bytes = 0
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
         self.established_ms = established_ms
         self.received = self.sent = 0

@@ -7,14 +7,19 @@ learner only notes which clients it has heard.
 
 Tickets count up on one link. The role ends with the link, and with it all conversations, so none is ever waited for
 on another.
+
+Only `FORWARDED_BYTES_MAX` are on their way to the leader at once, and the rest waits here in order: a link that is
+filled faster than the leader reads would be closed, and with it every client's connection.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
+from zkstore import limits
 from zkstore.errors import InvariantError, PeerMessageError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
 from zkstore.model.txns import Txn
@@ -42,6 +47,7 @@ from zkstore.wire.messages import (
     Revalidated,
     Synced,
     SyncRequest,
+    identities_bytes,
 )
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import Opcode
@@ -50,6 +56,7 @@ from zkstore.wire.records import ConnectRequest
 _SET_DATA = int(Opcode.SET_DATA)
 _MULTI = int(Opcode.MULTI)
 TOGETHER_BYTES: Final = 64 << 10  # more would keep the leader waiting for the last of them
+_SHORT_IDENTITIES_BYTES: Final = 512  # so little for each outstanding write is far from filling the link
 _make_forward: Final = partial(tuple.__new__, Forward)
 
 
@@ -57,8 +64,8 @@ class Learning:
     """The role of a follower or an observer: in step with the leader at the other end of `link`."""
 
     __slots__ = (
-        "_ensemble", "_forwarded", "_link", "_replica", "_returning", "_syncs", "_ticket", "_touched", "_unsent",
-        "_unsent_bytes",
+        "_ensemble", "_forwarded", "_has_long_identities", "_line", "_link", "_replica", "_returning", "_sent",
+        "_sent_bytes", "_syncs", "_ticket", "_touched", "_unsent", "_unsent_bytes",
     )  # fmt: skip
 
     is_serving = True
@@ -73,6 +80,10 @@ class Learning:
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
         self._unsent_bytes = 0
+        self._line: deque[tuple[int, int, LinkMessage]] = deque()  # each message after its last ticket and its size
+        self._sent: deque[tuple[int, int]] = deque()
+        self._sent_bytes = 0
+        self._has_long_identities = False  # Until then, no write pays for having its identities measured.
         self._returning: dict[int, tuple[Conversation, ConnectRequest]] = {}
         self._syncs: dict[int, PendingSync] = {}
         self._touched: dict[int, None] = {}
@@ -91,6 +102,7 @@ class Learning:
         return (
             len(self._forwarded) > replica.settings.outstanding_max
             or replica.outstanding_bytes > replica.outstanding_bytes_max
+            or bool(self._line)
         )
 
     def heed_memory(self) -> None:
@@ -147,16 +159,41 @@ class Learning:
         self._unsent.append(Forward(FORWARD_LOCAL, ticket, session_id, 0, opcode, body, identities, 0))
 
     def send(self) -> None:
-        """Forward what has gathered. The link keeps the order, so that goes before anything else does."""
-        unsent = self._unsent
-        if unsent:
-            self._unsent, self._unsent_bytes = [], 0
-            message = unsent[0] if len(unsent) == 1 else Forwards(FORWARDS, tuple(unsent))
+        """Forward what has gathered, as far as the link has room. It keeps the order."""
+        if self._unsent:
+            self._line_up()
+        line = self._line
+        if not line:
+            return
+        sent = self._sent
+        while sent and (ticket := sent[0][0]) not in self._forwarded and ticket not in self._returning:
+            self._sent_bytes -= sent.popleft()[1]
+        while line and self._sent_bytes < limits.FORWARDED_BYTES_MAX:
+            ticket, size, message = line.popleft()
+            sent.append((ticket, size))
+            self._sent_bytes += size
             self._ensemble.relay(self._link, message)
 
-    def _ask(self, message: LinkMessage) -> None:
+    def _line_up(self) -> None:
+        """Make messages of the writes that have gathered: one, unless their identities make that too long."""
+        unsent, size = self._unsent, self._unsent_bytes
+        self._unsent, self._unsent_bytes = [], 0
+        begin = 0
+        if self._has_long_identities:
+            size = 0
+            for end, forward in enumerate(unsent, 1):
+                size += len(forward.body) + identities_bytes(forward.identities)
+                if size > TOGETHER_BYTES:
+                    self._line.append((forward.ticket, size, _together(unsent[begin:end])))
+                    begin, size = end, 0
+            unsent = unsent[begin:]
+        if unsent:
+            self._line.append((unsent[-1].ticket, size, _together(unsent)))
+
+    def _ask(self, message: SyncRequest | Revalidate, size: int = 0) -> None:
         self.send()
-        self._ensemble.relay(self._link, message)
+        self._line.append((message.ticket, size, message))
+        self.send()
 
     def _upgrade_for(self, conversation: Conversation, opcode: int, body: bytes) -> None:
         """If this request of a session that only this server knows creates an ephemeral, the session goes ahead of it.
@@ -210,10 +247,11 @@ class Learning:
         self._returning[self._ticket] = conversation, request
         password, identities, port = request.password or b"", conversation.identities, conversation.peer[1]
         asking = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
-        self._ask(asking)
+        self._ask(asking, len(password) + conversation.identities_bytes)
 
     def identified(self, conversation: Conversation) -> None:
-        """Nothing to do: each forwarded request carries its client's identities."""
+        """Each forwarded request carries its client's identities, so long ones count from now on."""
+        self._has_long_identities |= conversation.identities_bytes > _SHORT_IDENTITIES_BYTES
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Nothing to do: the leader keeps the session's time."""
@@ -263,6 +301,10 @@ class Learning:
 
     def tick(self) -> None:
         """Nothing to do: the leader keeps the sessions' time."""
+
+
+def _together(forwards: list[Forward]) -> Forward | Forwards:
+    return forwards[0] if len(forwards) == 1 else Forwards(FORWARDS, tuple(forwards))
 
 
 def _operations(body: bytes) -> tuple[int, ...]:

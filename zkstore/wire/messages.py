@@ -257,6 +257,11 @@ class Forward(NamedTuple):
     port: int = 0
 
 
+def identities_bytes(identities: tuple[tuple[str, str], ...]) -> int:
+    """About how much these identities add to a message."""
+    return sum(len(scheme) + len(name.encode()) for scheme, name in identities)
+
+
 class Forwards(NamedTuple):
     """Several of them, in order: what a learner's clients asked for at once. It costs both sides half as much."""
 

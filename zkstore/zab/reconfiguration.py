@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from zkstore import limits
 from zkstore.errors import ConfigError, MemberIdError
 from zkstore.zab.membership import Member, Membership, checked, parse_lines, parse_member
 
@@ -39,7 +40,7 @@ def changed(
     for member in _joining_members(joining):
         members[member.server_id] = member
     changed = replace(current, members=tuple(members[server_id] for server_id in sorted(members)), version=version)
-    return _with_enough_voters(changed, "the change", voters_min)
+    return _workable(changed, "the change", voters_min)
 
 
 def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membership:
@@ -49,7 +50,7 @@ def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membersh
         ConfigError: what is wrong with which of the lines, or with the membership they make.
     """
     parts = [part for line in new_members.split("\n") for part in line.split(",")]
-    return _with_enough_voters(replace(parse_lines(parts, _BULK), version=version), _BULK, voters_min)
+    return _workable(replace(parse_lines(parts, _BULK), version=version), _BULK, voters_min)
 
 
 def _leaving_ids(leaving: str | None) -> list[int]:
@@ -91,7 +92,15 @@ def _parts(text: str | None) -> list[str]:
     return [part.strip() for part in (text or "").split(",") if part.strip()]
 
 
-def _with_enough_voters(membership: Membership, where: str, voters_min: int) -> Membership:
+def _workable(membership: Membership, where: str, voters_min: int) -> Membership:
+    """The same, if enough servers vote and all can greet each other: a greeting names its sender's hosts."""
+    for member in membership.members:
+        longest = max(len(address.host.encode()) for address in member.addresses)
+        if longest > limits.PEER_HOST_BYTES_MAX:
+            raise ConfigError(
+                f"{where}: a host of server.{member.server_id} has {longest} bytes; "
+                f"give a name or an address of at most {limits.PEER_HOST_BYTES_MAX}"
+            )
     if len(membership.voters) < voters_min:
         raise ConfigError(
             f"{where}: {len(membership.voters)} participants would be left, at least {voters_min} must be; "

@@ -44,7 +44,6 @@ LINK: Final = "link"
 
 _MOST: Final = "most"
 _PURPOSES: Final = (GOSSIP, LINK)
-_HOST_MAX: Final = 255
 _PORT_MAX: Final = 0xFFFF
 ADDRESSES_MAX: Final = 4
 """An introduction has to stay short, so it names at most this many of the server's addresses."""
@@ -262,7 +261,7 @@ def _addresses(given: list[Any]) -> tuple[tuple[str, int], ...]:
     parsed = []
     for each in given[:ADDRESSES_MAX]:
         match each:
-            case [str(host), int(port)] if 0 < len(host) <= _HOST_MAX and 0 < port <= _PORT_MAX:
+            case [str(host), int(port)] if 0 < len(host) <= limits.PEER_HOST_BYTES_MAX and 0 < port <= _PORT_MAX:
                 parsed.append((host, port))
             case _:
                 raise ProtocolError("its introduction names an invalid address")

@@ -20,6 +20,7 @@ from zkstore.replica.sasl import Exchange
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.jute import Reader
+from zkstore.wire.messages import identities_bytes
 from zkstore.wire.records import AuthPacket, SaslPacket
 
 # --- what a credential proves, by whichever way it came ---------------------------------------------
@@ -138,6 +139,7 @@ def recognise(replica: ReplicaState, conversation: Conversation, certificate: by
 def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable[Identity]) -> None:
     """Add identities that the client has proved; it keeps those it had. Raises IdentityLimitError, and adds none."""
     conversation.identities = tuple(_bounded(list(dict.fromkeys([*conversation.identities, *proved]))))
+    conversation.identities_bytes = identities_bytes(conversation.identities)
     replica.role.identified(conversation)
     replica.mirrors.identified(conversation)
 

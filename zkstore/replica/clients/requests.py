@@ -65,6 +65,7 @@ def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
         conversation.out_bytes > SOFT_UNSENT_BYTES
         or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
+        or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
         or bool(waiting and (type(waiting[-1]) is Recall or replica.role.is_overloaded))
         or (conversation.state is _JOINING and len(conversation.inbox) > limits.RECEIVE_BYTES)
         or conversation.held_bytes > _HELD_BYTES_MAX

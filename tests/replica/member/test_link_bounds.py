@@ -1,0 +1,97 @@
+"""Whatever clients send to a follower, what it forwards stays within what the link and the leader take."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.replica.client import Client
+from tests.replica.ensemble import Ensemble, Host
+from zkstore import limits
+from zkstore.errors import IdentityLimitError
+from zkstore.model.acl import Identity
+from zkstore.replica.clients.identification import identify
+from zkstore.replica.clients.requests import LOOK_EVERY
+from zkstore.wire import jute, message_codec
+from zkstore.wire.messages import Forward, Forwards, Revalidate
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import SetDataRequest
+
+WINDOW_BYTES = 300_000
+
+
+def sent_sizes(ensemble: Ensemble, follower: Host) -> list[int]:
+    """The bytes of each request that the follower sends while the leader answers nothing."""
+    follower.call("flush")
+    requests = (message for _, _, message in ensemble.queue if isinstance(message, Forward | Forwards | Revalidate))
+    return [len(message_codec.encode(message)) for message in requests]
+
+
+def with_long_identities(follower: Host, count: int) -> Client:
+    client = follower.client()
+    for number in range(count):
+        assert client.add_auth("digest", f"{number}{'€' * 4000}:password".encode()) == 0
+    return client
+
+
+def sets(count: int) -> bytes:
+    body = SetDataRequest(b"/", b"", -1).encode()
+    return b"".join(jute.buffer(jute.int32(xid) + jute.int32(Opcode.SET_DATA) + body) for xid in range(1, count + 1))
+
+
+@pytest.fixture
+def follower(ensemble: Ensemble, monkeypatch: pytest.MonkeyPatch) -> Host:
+    monkeypatch.setattr(limits, "FORWARDED_BYTES_MAX", WINDOW_BYTES)
+    return ensemble.followers()[0]
+
+
+def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensemble: Ensemble, follower: Host) -> None:
+    client = with_long_identities(follower, 10)
+    client.receive(sets(12))
+    assert [size // 10_000 for size in sent_sizes(ensemble, follower)] == [12, 12, 12]
+    for _ in range(4):
+        ensemble.settle()
+    assert [(answer.xid, answer.stat.version) for answer in client.answers()] == [(n, n) for n in range(1, 13)]
+    ensemble.check()
+
+
+def test_a_client_with_long_identities_cannot_put_many_writes_before_its_neighbours(follower: Host) -> None:
+    client = with_long_identities(follower, 30)
+    client.receive(sets(2000))
+    assert len(client.conversation.waiting) == LOOK_EVERY
+    assert client.is_blocked
+
+
+def test_large_writes_of_many_clients_wait_at_the_follower_in_order(ensemble: Ensemble, follower: Host) -> None:
+    clients = [follower.client() for _ in range(10)]
+    for client in clients:
+        client.send.set_data(b"/", bytes(100_000))
+    clients[0].send.sync()
+    clients[0].send.get_data(b"/")
+    assert len(sent_sizes(ensemble, follower)) == 3
+    for _ in range(4):
+        ensemble.settle()
+    assert [client.answers()[0].stat.version for client in clients] == list(range(1, 11))
+    ensemble.check()
+
+
+def test_long_session_passwords_wait_at_the_follower_too(ensemble: Ensemble, follower: Host) -> None:
+    session_id = ensemble.leader().client().session_id
+    strangers = [follower.stranger() for _ in range(10)]
+    for stranger in strangers:
+        stranger.greet(session_id=session_id, password=bytes(100_000))
+    assert len(sent_sizes(ensemble, follower)) == 3
+    for _ in range(4):
+        ensemble.settle()
+    assert [stranger.greeted().timeout_ms for stranger in strangers] == [0] * 10
+    ensemble.check()
+
+
+@pytest.mark.parametrize("scheme", ["digest", "sasl", "x509", "super"])
+def test_no_way_in_adds_an_identity_that_the_leader_would_refuse(ensemble: Ensemble, scheme: str) -> None:
+    follower = ensemble.followers()[0]
+    client, longest = follower.client(), "€" * limits.PEER_TEXT_BYTES_MAX
+    with pytest.raises(IdentityLimitError, match="an identity has 4097 characters; the limit is 4096"):
+        identify(follower.replica, client.conversation, [Identity(scheme, f"{longest}x")])
+    identify(follower.replica, client.conversation, [Identity(scheme, longest)])
+    assert client.create(b"/a").code == 0
+    ensemble.check()
