@@ -10,7 +10,7 @@ from shlex import join
 from typing import Any, Final
 
 from zkstore.cli import terminal
-from zkstore.cli.parsing import Parser
+from zkstore.cli.parsing import Parser, positive
 from zkstore.cli.progress import LANDING, progress_to_stderr
 from zkstore.cli.terminal import counted
 from zkstore.configuration import settings, sources
@@ -22,6 +22,8 @@ from zkstore.exchange.apache.importing import Imported
 from zkstore.exchange.new_directory import Landed
 from zkstore.inspection import source_kind
 from zkstore.inspection.backup_file import MAGIC
+from zkstore.model.escaping import quoted
+from zkstore.model.integers import long_of
 from zkstore.storage.durable_files import refuse_lost_link, translated
 from zkstore.storage.image import collector_paused
 
@@ -39,6 +41,7 @@ To write JSON lines by hand, begin with this first line. Then add one line for e
   {"format": "zkstore tree", "version": 1, "zxid": "0x1"}
   {"path": "/app"}
   {"path": "/app/color", "data": "blue"}
+Zxids and session ids are hexadecimal with 0x, and decimal without it.
 
 Exit code 0: DIR is now a data directory; 1: the import failed, and nothing was written; 2: wrong usage.
 
@@ -119,7 +122,7 @@ def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) 
             advice="Take the digest out of the first line",
         )
     new_directory.refuse_unless_empty(options.directory)
-    lines = jsonlines_reader.read(options.source, progress)
+    lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
     with collector_paused():
         landed = new_directory.land(
             options.directory,
@@ -182,11 +185,11 @@ def _source(text: str) -> Path:
 
 def _zxid(text: str) -> int:
     try:
-        value = int(text, 16 if text.lower().startswith("0x") else 10)
+        value = long_of(text)
     except ValueError:
         value = -1
-    if not 0 <= value < 1 << 63:
-        raise argparse.ArgumentTypeError(f"{text!r} is no zxid; write one such as 0x10000002a")
+    if value < 0:
+        raise argparse.ArgumentTypeError(f"{quoted(text)} is no zxid; write one such as 0x10000002a")
     return value
 
 
@@ -208,6 +211,13 @@ def _parser() -> Parser:
         "--ignore-digests",
         action="store_true",
         help="import the tree even if its digest differs from the one in the files",
+    )
+    parser.add_argument(
+        "--line-bytes-max",
+        type=positive,
+        default=jsonlines_reader.LINE_BYTES_MAX,
+        metavar="N",
+        help=f"refuse a JSON line that is longer (default: {jsonlines_reader.LINE_BYTES_MAX >> 20} MiB)",
     )
     parser.add_json()
     return parser

@@ -24,6 +24,7 @@ from zkstore.configuration.config import Config
 from zkstore.configuration.setting_values import Setting
 from zkstore.configuration.sources import PREFIX
 from zkstore.errors import ConfigError, ZkStoreError
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
 from zkstore.server import logs
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
 from zkstore.server.process import UNTIL_STDIN_ENDS, end_with_stdin, serve
@@ -89,7 +90,7 @@ def main(
         config, warnings = configuration.load(config_path, flags, os.environ)
         failpoints.arm_from(os.environ)
     except ConfigError as error:
-        print(f"zkstore {command}: {error}", file=sys.stderr)
+        print(f"zkstore {command}: {cut(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
     logs.configure(sys.stderr, config.log_level, os.environ)
     for warning in warnings:

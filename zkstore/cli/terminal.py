@@ -9,6 +9,7 @@ import io
 import json
 import os
 import sys
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import IO, Any, Final
 
@@ -34,23 +35,49 @@ def say(text: str, *, is_json: bool = False) -> None:
 
 def say_value(value: Any, *, indent: int | None = None, is_ascii: bool = False) -> None:
     """An answer for programs."""
-    say(json.dumps(value, indent=indent) if is_ascii else json_text(value, sys.stdout, indent), is_json=True)
+    say(_dumps(value, indent) if is_ascii else json_text(value, sys.stdout, indent), is_json=True)
 
 
 def json_text(value: Any, stream: IO[str], indent: int | None = None) -> str:
     """JSON for a stream: what its encoding lacks has to be escaped in JSON's own way."""
-    text = json.dumps(value, ensure_ascii=False, indent=indent)
+    text = _dumps(value, indent, is_ascii=False)
     try:
         text.encode(getattr(stream, "encoding", None) or "utf-8")
     except UnicodeEncodeError:
-        return json.dumps(value, indent=indent)
+        return _dumps(value, indent)
     return text
+
+
+def _dumps(value: Any, indent: int | None, *, is_ascii: bool = True) -> str:
+    try:
+        return json.dumps(value, ensure_ascii=is_ascii, indent=indent)
+    except RecursionError:  # A tree of znodes may be deeper than Python's stack.
+        return "".join(_deep_json(value, json.JSONEncoder(ensure_ascii=is_ascii).encode))
+
+
+def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
+    """The pieces of JSON on one line, without recursion. Keys have to be text."""
+    stack: list[tuple[str, tuple[Any, ...]]] = [("", (value,))]  # text, and the value that follows it if there is one
+    while stack:
+        text, following = stack.pop()
+        yield text
+        for each in following:
+            if isinstance(each, dict):
+                braces, items = "{}", [(f"{encode(key)}: ", item) for key, item in each.items()]
+            elif isinstance(each, list | tuple):
+                braces, items = "[]", [("", item) for item in each]
+            else:
+                yield encode(each)
+                continue
+            yield braces[0]
+            stack.append((braces[1], ()))
+            stack += reversed([(f"{', ' if at else ''}{key}", (item,)) for at, (key, item) in enumerate(items)])
 
 
 def complain(text: str) -> None:
     """Print one line on stderr."""
     clear_status()
-    print(on_a_line(text, sys.stderr), file=sys.stderr, flush=True)
+    print(on_a_line(escaping.cut(text, escaping.MESSAGE_CHARACTERS_MAX), sys.stderr), file=sys.stderr, flush=True)
 
 
 def can_redraw(stream: IO[str]) -> bool:

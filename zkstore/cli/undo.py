@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> int:
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
             if options.txn is not None:
-                taken_back = undo.of_txn(source, _zxid(options.txn))
+                taken_back = undo.of_txn(source, moments.demand_zxid(options.txn))
             else:
                 taken_back = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
             if source.damage:
@@ -75,13 +75,6 @@ def main(arguments: list[str]) -> int:
         rest = "; some of the writes may be made already. Run the same command again to finish"
         terminal.complain(f"zkstore undo: stopped{rest if options.apply else ''}")
         return 1
-
-
-def _zxid(text: str) -> int:
-    zxid = moments.zxid_of(text)
-    if zxid is None:
-        raise StorageError(f"{text!r} is no zxid; `zkstore inspect SOURCE log --from TIME` lists the zxids")
-    return zxid
 
 
 async def _against(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:

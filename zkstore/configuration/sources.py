@@ -12,6 +12,7 @@ from zkstore.configuration import properties, settings
 from zkstore.configuration.setting_values import directory, file, in_use, store, super_digest
 from zkstore.configuration.tidying import bare, has_more, tidied
 from zkstore.errors import ConfigError
+from zkstore.model.escaping import cut
 from zkstore.net import decoding
 
 
@@ -39,6 +40,10 @@ MEMBER_KEY: Final = re.compile(r"(server|group|weight)\.[0-9]+")
 
 _LONE_BACKSLASH: Final = r"(?<!\\)(?:\\\\)*\\(?!u[0-9a-fA-F]{4})[A-Za-z0-9_.]"
 
+_FILE_BYTES_MAX: Final = 4 << 20
+_NUMBER_BITS_MAX: Final = 256  # Python refuses to print the longest numbers.
+_DEEP_KEY: Final = re.compile(r"(?:[^.=#,]*+\.){100}")
+_KINDS: Final = "give a string, a number, true or false, or a list of strings"
 _HEADINGS: Final = ("zkstore", "zookeeper", "server", "settings")
 """Tables of a TOML file that people put all settings in."""
 
@@ -156,37 +161,48 @@ def _names_setting(line: str) -> str:
 
 def _read(path: Path) -> str:
     try:
-        return decoding.decode(path.read_bytes())
+        with path.open("rb") as file:
+            content = file.read(_FILE_BYTES_MAX + 1)
     except FileNotFoundError:
         raise ConfigError(f"{path}: no such file; give the path of a zoo.cfg or a .toml file, or none at all") from None
     except IsADirectoryError:
         raise ConfigError(f"{path}: a directory, not a file; give the file in it, or --data-dir for the data") from None
     except OSError as error:
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); make it readable for this user") from None
+    if len(content) > _FILE_BYTES_MAX:
+        raise ConfigError(f"{path}: longer than {_FILE_BYTES_MAX >> 20} MiB; name a zoo.cfg or a .toml file")
+    return decoding.decode(content)
 
 
 def _from_toml(text: str, path: Path) -> Iterator[Given]:
     import tomllib  # Few write TOML.
 
+    lines = decoding.lines(text)
+    for number, line in enumerate(lines, 1):
+        if _DEEP_KEY.match(line):  # `tomllib` takes quadratic time and memory for it.
+            raise ConfigError(f"{path}:{number}: this key is nested too deeply; no setting has such a name")
     try:
         table = tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
-    except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f"{path}: not TOML: {error}{_hint(str(error), decoding.lines(text))}") from None
-    lines = decoding.lines(text)
-    for full_key, value in _flatten(table, ""):
+    except ValueError as error:  # also of a number with thousands of digits
+        raise ConfigError(f"{path}: not TOML: {cut(str(error))}{_hint(str(error), lines)}") from None
+    except RecursionError:
+        raise ConfigError(f"{path}: a value is nested too deeply; {_KINDS}") from None
+    for full_key, value in _flatten(table):
         table_name, _, rest = full_key.partition(".")
         is_heading = table_name in _HEADINGS and rest in settings.BY_NAME and full_key not in settings.BY_NAME
         key = rest if is_heading else full_key
-        label = f"{path}{_line_of(key, lines)}: {key}"
+        label = f"{path}{_line_of(key, lines)}: {cut(key)}"
         match value:
             case bool():
                 yield Given(key, str(value).lower(), label)
+            case int() if value.bit_length() > _NUMBER_BITS_MAX:
+                raise ConfigError(f"{label}: the number is too large; give a smaller one")
             case int() | float() | str():
                 yield _tidied(Given(key, str(value), label), may_have_comment=False)
             case list() if all(isinstance(item, str) for item in value):
                 yield Given(key, ",".join(value), label)
             case _:
-                raise ConfigError(f"{label}: give a string, a number, true or false, or a list of strings")
+                raise ConfigError(f"{label}: {_KINDS}")
 
 
 def _hint(complaint: str, lines: list[str]) -> str:
@@ -209,10 +225,12 @@ def _line_of(key: str, lines: list[str]) -> str:
     return ""
 
 
-def _flatten(table: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
+def _flatten(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """`autopurge.snapRetainCount = 3` is a table in a table to TOML; here it is the key it looks like."""
-    for key, value in table.items():
+    rest = list(table.items())[::-1]
+    while rest:
+        key, value = rest.pop()
         if isinstance(value, dict):
-            yield from _flatten(value, f"{prefix}{key}.")
+            rest += [(f"{key}.{name}", each) for name, each in reversed(value.items())]
         else:
-            yield prefix + key, value
+            yield key, value

@@ -13,7 +13,9 @@ QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "‘": "’", "
 
 _COMMENT: Final = r"(?s)(?:^|\s)#.*"
 _COMMENT_NOTE: Final = "what follows # is taken for a comment; give it a line of its own"
-_AT_ENDS: Final = "^[\\s\u200b-\u200f\u2060\ufeff]+|[\\s\u200b-\u200f\u2060\ufeff]+$"
+_BLANKS: Final = " \t\n\v\f\r\x1c\x1d\x1e\x1f\x85\xa0\u1680\u2028\u2029\u202f\u205f\u2060\u3000\ufeff" + "".join(
+    map(chr, range(0x2000, 0x2010))
+)
 _WITHOUT_WIDTH: Final = "[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]"
 """Marks for line breaks and text direction, which come along with text copied from web pages. A path with one of them
 would name another directory that looks the same."""
@@ -31,12 +33,12 @@ class Tidied(NamedTuple):
 
 def bare(text: str) -> str:
     """`text` without invisible characters: blanks of any kind at its ends, and marks without a width anywhere."""
-    return re.sub(_AT_ENDS, "", re.sub(_WITHOUT_WIDTH, "", text))
+    return re.sub(_WITHOUT_WIDTH, "", text).strip(_BLANKS)
 
 
 def words(text: str) -> list[str]:
     """The words of a variable, without quotes. A blank within quotes or after a comma does not end a word."""
-    text = re.sub(_AT_ENDS, "", text)  # There may be secrets in it.
+    text = text.strip(_BLANKS)  # There may be secrets in it.
     inner, rest = _quoted(text)
     if inner is not None and not rest:
         text = inner
@@ -52,7 +54,8 @@ def tidied(text: str, *, may_have_comment: bool) -> Tidied:
     if may_have_comment and (found := re.search(_COMMENT, text)) is not None:
         return Tidied(tidied(text[: found.start()], may_have_comment=False).value, _COMMENT_NOTE)
     if text[-1:] in (";", ","):
-        return Tidied(tidied(text[:-1], may_have_comment=False).value, f"the {text[-1]} at its end is ignored")
+        inner = text.rstrip(f";,{_BLANKS}")
+        return Tidied(tidied(inner, may_have_comment=False).value, f"the {text[-1]} at its end is ignored")
     return Tidied(text)
 
 

@@ -11,6 +11,7 @@ znode's sequence numbers have passed 2147483647, it has "overflowed": true, and 
 
 What is written is read back to the same digest. Lines that were changed by hand are taken if the digest is taken out of
 the first line; a znode needs its path only, then. Data may be any JSON, too, and is then taken as it is written.
+A zxid or a session id without 0x is decimal.
 """
 
 from __future__ import annotations

@@ -7,15 +7,18 @@ over several lines. What could be meant in two ways, or would be lost, is refuse
 from __future__ import annotations
 
 import difflib
+import io
 import json
 import re
 from base64 import b64decode
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from struct import error as StructError
 from typing import IO, Any, Final, NamedTuple
 
+from zkstore import limits
 from zkstore.apache.conversion import password_of, quota_usage
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
@@ -25,7 +28,8 @@ from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.apply import is_stored_only
-from zkstore.model.integers import hex_text, pack_int32, signed64
+from zkstore.model.escaping import cut, quoted
+from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, long_of, pack_int32
 from zkstore.model.quotas import Quota
 from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
@@ -39,6 +43,13 @@ _SESSION_KEYS: Final = frozenset({"session", "timeout_ms", "password"})
 _ZNODE_KEYS: Final = frozenset({"path", "path_base64", "data", "data_base64", "stat", "acl", "owner", "overflowed"})
 _NO_STAT: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 
+LINE_BYTES_MAX: Final = 96 << 20
+"""The default limit for one znode's text. It has room for 64 MiB of data in base64; a small packed file can hold a line
+that no memory does."""
+
+_LINES_MAX: Final = 1_000_000  # of one object, with the empty ones before it
+_REASON_CHARACTERS_MAX: Final = 500
+_MALFORMED: Final = (ValueError, TypeError, AttributeError, OverflowError, RecursionError)
 _PROGRESS_LINES: Final = 10_000
 _CHILD_COUNT_FROM_IMAGE_END: Final = 12
 _OPEN_ACL: Final = [list(entry) for entry in OPEN_ACL]
@@ -54,19 +65,23 @@ class Lines(NamedTuple):
     epochs: Epochs
 
 
-def read(file: Path, progress: Callable[[str], None]) -> Lines:
+def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE_BYTES_MAX) -> Lines:
     """The whole content of a file. Raises DamageError, which names the line, FormatTooNewError and StorageError."""
     try:
         with packed.lines_of(file) as content, collector_paused():
-            return _LineReading(file, progress).read(content)
+            return _LineReading(file, progress).read(content, line_bytes_max)
     except OSError as error:
         raise translated(error, file) from error
+    except UnicodeError as error:
+        raise DamageError(
+            f"the text changes its encoding on the way ({error})", where=file, advice="Save it as UTF-8"
+        ) from error
 
 
 def znodes(text: str, where: str) -> dict[bytes, bytes]:
     """The records of lines that need not be a whole tree, by path; sessions are passed over. Raises DamageError."""
     reading = _LineReading(Path(where), lambda _: None)
-    for number, line in _objects(text.split("\n")):
+    for number, line in _objects(io.StringIO(text), Path(where), len(text)):
         reading.take_znode(number, line)
     return reading.records
 
@@ -79,16 +94,16 @@ class _LineReading:
         self._sessions: dict[int, SessionRecord] = {}
         self._is_proved = False  # a digest will tell whether all is as it was in a server
 
-    def read(self, content: IO[bytes] | IO[str]) -> Lines:
+    def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> Lines:
         """Raises DamageError, which names the line, and FormatTooNewError; OSError is for the caller to translate."""
-        objects = _objects(content)
+        objects = _objects(content, self._file, line_bytes_max)
         zxid, digest, epochs = self._header(*next(objects, (1, b"")))
         self._is_proved = digest is not None
         load = json.loads if self._is_proved else _loaded
         for number, line in objects:
             try:
                 self._take(load(line), line)
-            except (ValueError, TypeError, AttributeError, OverflowError) as error:
+            except _MALFORMED as error:
                 raise self._damage(number, error) from error
             if number % _PROGRESS_LINES == 0:
                 self._progress(packed.read_so_far(content) or f"{number:,} lines read")
@@ -114,23 +129,25 @@ class _LineReading:
             fields = _loaded(line)
             if "format" not in fields and "session" not in fields:
                 self._take(fields, line)
-        except (ValueError, TypeError, AttributeError, OverflowError) as error:
+        except _MALFORMED as error:
             raise self._damage(number, error) from error
 
     def _header(self, number: int, line: str | bytes) -> tuple[int, int | None, Epochs]:
         try:
             header = _loaded(line)
             if header.get("format") != FORMAT:
-                raise ValueError(f"the format is {header.get('format')!r}")
+                raise ValueError(f"the format is {quoted(header.get('format'))}")
             refuse_unknown(int(header["version"]), FORMAT_VERSION, self._file)
             _refuse_unknown(header, _HEADER_KEYS, "the first line")
             digest = header.get("digest")
             epochs = Epochs(*map(int, header.get("epochs", (0, 0))))
-            zxid = _number(header["zxid"])
+            if not all(0 <= epoch <= limits.EPOCH_MAX for epoch in epochs):
+                raise ValueError(f"epochs go from 0 to {limits.EPOCH_MAX:,}")
+            zxid = _long(header, "zxid")
             if zxid < 0:
                 raise ValueError(f"{header['zxid']} is no zxid: these have 63 bits")
             return zxid, None if digest is None else int(digest, 16), epochs
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
+        except (KeyError, *_MALFORMED) as error:
             raise DamageError(
                 f"the first line does not say that this is a tree in JSON lines ({_reason(error)})",
                 where=self._file,
@@ -142,7 +159,7 @@ class _LineReading:
         """Take a line, which holds one session or one znode."""
         if "session" in line:
             _refuse_unknown(line, _SESSION_KEYS, "a session")
-            number = _number(line["session"])
+            number = _long(line, "session")
             password = bytes.fromhex(line["password"]) if "password" in line else password_of(number)
             if "timeout_ms" not in line:
                 raise ValueError("a session needs its timeout_ms")
@@ -154,9 +171,9 @@ class _LineReading:
         _refuse_unknown(line, _ZNODE_KEYS, "a znode")
         path = _path_of(line)
         if not self._is_proved and (flaw := paths.flaw(path)):
-            raise ValueError(f"{paths.text_of(path)!r} is no path of a znode: {flaw}")
+            raise ValueError(f"{quoted(paths.text_of(path))} is no path of a znode: {flaw}")
         if path in self._records:
-            raise ValueError(f"{paths.text_of(path)!r} stands in two lines")
+            raise ValueError(f"{quoted(paths.text_of(path))} stands in two lines")
         if not self._is_proved and line.get("acl") == []:
             raise ValueError("an ACL without entries lets everybody do everything; leave it out if that is meant")
         self._records[path] = _record_of(line, written)
@@ -168,7 +185,7 @@ class _LineReading:
         for parent in counts:
             if parent not in records:
                 raise StorageError(
-                    f"there are children of {parent.decode(errors='replace')}, and no line for itself",
+                    f"there are children of {cut(paths.text_of(parent))}, and no line for itself",
                     where=self._file,
                     advice="Add one",
                 )
@@ -197,14 +214,13 @@ class _LineReading:
             owner = stat.ephemeral_owner
             if owner and stat.num_children:
                 raise StorageError(
-                    f"{path.decode(errors='replace')} is an ephemeral, and has children, which would outlive it",
+                    f"{cut(paths.text_of(path))} is an ephemeral, and has children, which would outlive it",
                     where=self._file,
                     advice="Take their lines out, or make its owner 0x0",
                 )
             if owner and owner not in self._sessions:
                 raise StorageError(
-                    f"{path.decode(errors='replace')} is an ephemeral of the session {hex_text(owner)}, which has no"
-                    " line",
+                    f"{cut(paths.text_of(path))} is an ephemeral of the session {hex_text(owner)}, which has no line",
                     where=self._file,
                     advice="Add one, or make its owner 0x0",
                 )
@@ -272,20 +288,38 @@ def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) 
 # --- one line ---------------------------------------------------------------------------------------
 
 
-def _objects(lines: Iterable[str | bytes]) -> Iterator[tuple[int, str | bytes]]:
-    """Every object with the number of its first line: one a line, or with a brace alone at its begin and its end."""
+def _objects(content: IO[Any], where: Path, bytes_max: int) -> Iterator[tuple[int, str | bytes]]:
+    """Every object with the number of its first line: one a line, or with a brace alone at its begin and its end.
+
+    Raises DamageError as soon as one is too long, with the empty lines before it.
+    """
     parts: list[Any] = []
-    begin = 0
-    for number, line in enumerate(lines, 1):
+    begin = last = size = 0
+    end = content.read(0)  # empty text, or empty bytes
+    for number, line in enumerate(iter(partial(content.readline, bytes_max + 1), end), 1):
+        size += len(line)
+        if size > bytes_max:
+            raise DamageError(
+                f"line {begin if parts else number} is longer than {bytes_max:,} bytes",
+                where=where,
+                advice="If a znode is that large, raise the limit with --line-bytes-max",
+            )
+        if number - last > _LINES_MAX:
+            raise DamageError(
+                f"no object ends in the {_LINES_MAX:,} lines from line {last + 1:,} on",
+                where=where,
+                advice="Write each znode on one line, as `jq -c` does",
+            )
         if parts:
             parts.append(line)
             if line[:1] in ("}", b"}"):
                 yield begin, line[:0].join(parts)
-                parts = []
+                parts, last, size = [], number, 0
         elif (text := line.strip()) in ("{", b"{"):
             parts, begin = [line], number
         elif text:
             yield number, line
+            last, size = number, 0
     if parts:
         yield begin, parts[0][:0].join(parts)
 
@@ -300,7 +334,7 @@ def _loaded(line: str | bytes) -> Any:
     if not isinstance(value, _Pairs):
         raise ValueError("there is no object in braces")
     if value.repeated:
-        raise ValueError(f"{value.repeated} is given twice")
+        raise ValueError(f"{cut(value.repeated)} is given twice")
     return value
 
 
@@ -321,9 +355,9 @@ def _refuse_unknown(line: Mapping[str, Any], known: frozenset[str], what: str) -
     if line.keys() <= known:
         return
     name = next(name for name in line if name not in known)
-    near = difflib.get_close_matches(name.lower(), known, n=1)
+    near = difflib.get_close_matches(cut(name).lower(), known, n=1)
     advice = f"did you mean {near[0]}?" if near else f"it may have {', '.join(sorted(known))}"
-    raise ValueError(f"{what} has no {name!r}; {advice}")
+    raise ValueError(f"{what} has no {quoted(name)}; {advice}")
 
 
 def _path_of(line: Mapping[str, Any]) -> bytes:
@@ -344,12 +378,12 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
     fields = {name: value for name, value in shown.items() if name != "data_length"}
     for name in (*ZXIDS, "ephemeral_owner"):
         if name in fields:
-            fields[name] = _number(fields[name])
-    owner = _number(line["owner"]) if "owner" in line else fields.get("ephemeral_owner", 0)
+            fields[name] = _long(fields, name)
+    owner = _long(line, "owner") if "owner" in line else fields.get("ephemeral_owner", 0)
     fields["ephemeral_owner"] = 0 if is_stored_only(owner) else owner
     unknown = fields.keys() - set(_NO_STAT._fields)
     if unknown:
-        raise ValueError(f"a Stat has no {', '.join(sorted(unknown))}")
+        raise ValueError(f"a Stat has no {cut(', '.join(sorted(unknown)))}")
     stat = _NO_STAT._replace(**fields, data_length=len(data or b""))
     written_acl = line.get("acl", _OPEN_ACL)
     acl = OPEN_ACL if written_acl == _OPEN_ACL else tuple(map(_entry_of, written_acl))
@@ -371,12 +405,12 @@ def _entry_of(entry: Any) -> Acl:
     match entry:
         case [int(perms), str(scheme), str(id_)] if _fits(perms):
             return Acl(perms, scheme, id_)
-    raise ValueError(f'an ACL has entries such as [31, "world", "anyone"], and not {json.dumps(entry)}')
+    raise ValueError(f'an ACL has entries such as [31, "world", "anyone"], and not {cut(json.dumps(entry))}')
 
 
 def _fits(number: int) -> bool:
     """Whether it fits the 32 bits that the protocol has for it."""
-    return -1 << 31 <= number < 1 << 31
+    return INT32_MIN <= number <= INT32_MAX
 
 
 def _bytes(line: Mapping[str, Any], name: str, written: str | bytes = "") -> bytes | None:
@@ -414,14 +448,11 @@ def _as_written(line: str, name: str) -> str:
     return written
 
 
-def _number(value: str | int) -> int:
-    """A signed number of 64 bits; text is read as hexadecimal."""
-    number = int(value, 16) if isinstance(value, str) else value
-    if not isinstance(number, int) or isinstance(number, bool):
-        raise ValueError(f"{value!r} is no whole number")
-    if not 0 <= number < 1 << 64:
-        raise ValueError(f"{value} has more than 64 bits")
-    return signed64(number)
+def _long(fields: Mapping[str, Any], name: str) -> int:
+    try:
+        return long_of(fields[name])
+    except ValueError as error:
+        raise ValueError(f"{name}: {error}") from None
 
 
 def _reason(error: Exception) -> str:
@@ -432,4 +463,6 @@ def _reason(error: Exception) -> str:
             return "it is not UTF-8; save the file as UTF-8 text"
         case KeyError():
             return f"it has no {error}"
-    return str(error)
+        case RecursionError():
+            return "its JSON is nested too deeply; give such data as text in quotes"
+    return cut(str(error), _REASON_CHARACTERS_MAX)

@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from typing import Final
 
 from zkstore.errors import StorageError
+from zkstore.model.escaping import quoted
 
 HOW_TO: Final = (
     'Write a zxid (0x100000007 or decimal), a time (2026-03-01T14:00, 14:00, "yesterday 14:00"), or "2h ago"'
@@ -29,6 +30,7 @@ _UNITS_S: Final = {
     "s": 1, "sec": 1, "second": 1, "m": 60, "min": 60, "minute": 60, "h": 3600, "hour": 3600, "d": 86400, "day": 86400,
     "w": 604800, "week": 604800, "ms": 0.001, "millisecond": 0.001,
 }  # fmt: skip
+_CHARACTERS_MAX: Final = 200  # some of the patterns take quadratic time
 _ZXID_MAX: Final = (1 << 63) - 1
 
 
@@ -44,9 +46,17 @@ def zxid_of(text: str) -> int | None:
     return zxid
 
 
+def demand_zxid(text: str) -> int:
+    """The zxid that a text is. Raises StorageError if it is none."""
+    zxid = zxid_of(text)
+    if zxid is None:
+        raise StorageError(f"{quoted(text)} is no zxid; `zkstore inspect SOURCE log --from TIME` lists the zxids")
+    return zxid
+
+
 def time_ms_of(text: str, now_ms: int) -> int:
     """The time that a text is, ms since 1970 UTC; without a zone, that of this machine. Raises StorageError."""
-    lowered = " ".join(text.lower().split())
+    lowered = _lowered(text)
     if lowered == "now":
         return now_ms
     try:
@@ -54,7 +64,7 @@ def time_ms_of(text: str, now_ms: int) -> int:
         # Of a time that this machine's zone leaves out in spring this makes the one an hour later, as clocks do.
         return round(moment.timestamp() * 1000)
     except (ValueError, OverflowError, OSError) as error:
-        raise StorageError(f"{text!r} is no moment. {HOW_TO}") from error
+        raise _no_moment(text) from error
 
 
 def last_ms_of(text: str, now_ms: int) -> int:
@@ -64,11 +74,21 @@ def last_ms_of(text: str, now_ms: int) -> int:
 
 def lasting(text: str, now_ms: int) -> str:
     """The same moment as a text that still means it later: "2h ago" does not. Raises StorageError."""
-    lowered = " ".join(text.lower().split())
+    lowered = _lowered(text)
     if zxid_of(text) is not None or not (lowered == "now" or _AGO.fullmatch(lowered) or _CLOCK.fullmatch(lowered)):
         return text
     moment = datetime.fromtimestamp(time_ms_of(text, now_ms) / 1000, UTC)
     return moment.isoformat(timespec="seconds" if _TO_THE_SECOND.search(text) else "milliseconds")
+
+
+def _lowered(text: str) -> str:
+    if len(text) > _CHARACTERS_MAX:
+        raise _no_moment(text)
+    return " ".join(text.lower().split())
+
+
+def _no_moment(text: str) -> StorageError:
+    return StorageError(f"{quoted(text)} is no moment. {HOW_TO}")
 
 
 def _ago(text: str, now_ms: int) -> datetime | None:

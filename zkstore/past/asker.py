@@ -139,18 +139,23 @@ class HistoryAsker(NamedTuple):
         self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
     ) -> bool:
         """Whether listing children from `top` down leads to a name. `open_parents` is a cache for this tree and top."""
-        if path in (top, ROOT):
-            return True
-        if not tree.is_now and not self.names_child(tree.zxid, today_of(path)):
-            return False
-        parent = parent_of(path)
-        if parent not in open_parents:
+        passed: list[bytes] = []  # each of these parents is open if the rest of the way up is
+        is_found = True
+        while is_found and path not in (top, ROOT):
+            if not tree.is_now and not self.names_child(tree.zxid, today_of(path)):
+                is_found = False
+                break
+            path = parent_of(path)
+            if path in open_parents:
+                is_found = open_parents[path]
+                break
+            passed.append(path)
             try:
-                self.record(tree, parent, today_of)
-                open_parents[parent] = self.finds(tree, parent, today_of, open_parents, top)
+                self.record(tree, path, today_of)
             except (NoNodeError, NoAuthError):
-                open_parents[parent] = False
-        return open_parents[parent]
+                is_found = False
+        open_parents.update(dict.fromkeys(passed, is_found))
+        return is_found
 
     def hears(
         self,

@@ -6,6 +6,7 @@ and only one thread at a time reads files (`reading_files`).
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -24,6 +25,7 @@ from zkstore.storage.lmdb_file.page_file import Rows
 
 _ROWS: Final = 1000
 _LISTS_MAX: Final = 32
+_TIME_MS: Final = re.compile("@[0-9]{1,19}")
 _QUICK_TREES_MAX: Final = 8
 _LOOKED_AT_IN_FILES_MAX: Final = 3_000
 _LOOKED_AT_IN_MEMORY_MAX: Final = 1_000_000
@@ -208,7 +210,7 @@ class Trees:
         if moment in self._resolved:
             return self._resolved[moment]
         end = self.end_zxid
-        if moment.startswith("@") and moment[1:].isdecimal():
+        if _TIME_MS.fullmatch(moment):
             if not end:  # nothing was written yet, so there is no log that tells times
                 return end
             found = self.source().zxid_at(int(moment[1:]))

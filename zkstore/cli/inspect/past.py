@@ -30,7 +30,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import is_text, on_a_line
 from zkstore.model.forgetting import Wanted
-from zkstore.model.integers import hex_text
+from zkstore.model.integers import hex_text, long_of
 from zkstore.model.origins import Origin
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
@@ -113,7 +113,7 @@ def _cursor(text: str | None) -> tuple[int, int] | None:
         return None
     zxid, _, number = text.partition(".")
     try:
-        return int(zxid, 0), int(number or "0")
+        return long_of(zxid), int(number or "0")
     except ValueError as error:
         raise StorageError(f"{text!r} is no cursor; take the one that the last line named") from error
 

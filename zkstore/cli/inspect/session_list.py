@@ -11,7 +11,7 @@ from zkstore.cli.inspect.screen import Screen, origin_text, origin_value, path_t
 from zkstore.errors import StorageError
 from zkstore.inspection.source import Source
 from zkstore.model import record as records_
-from zkstore.model.integers import hex_text, signed64
+from zkstore.model.integers import hex_text, long_of
 
 _OWNER = Struct(">44xq")
 _SHOWN = 3
@@ -63,7 +63,6 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 def _signed(text: str) -> int:
     try:
-        number = int(text, 0)
+        return long_of(text)
     except ValueError as error:
-        raise StorageError(f"{text!r} is no session id") from error
-    return signed64(number)
+        raise StorageError(f"{text!r} is no session id; write it as 0x100000000000001") from error

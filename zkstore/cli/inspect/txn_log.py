@@ -30,7 +30,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """One txn a line, oldest first."""
     after_zxid = 0 if options.since is None else _before(source, options.since)
     if options.after is not None:
-        after_zxid = max(after_zxid, moments.zxid_of(options.after) or 0)
+        after_zxid = max(after_zxid, moments.demand_zxid(options.after))
     until = options.until if options.until is not None else options.at
     up_to_zxid = source.facts.end.zxid if until is None else source.resolve_until(until)
     limit, count, last = screen.limit(options.limit), 0, 0

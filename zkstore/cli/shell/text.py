@@ -243,11 +243,12 @@ def _block(state: str, kind: str, path: str, zxid: int) -> str:
 def tree_lines(name: str, tree: DrawnTree) -> Iterator[str]:
     """A subtree drawn with lines, one znode each."""
     yield on_a_line(name)
-    yield from _branches(tree, "")
-
-
-def _branches(tree: DrawnTree, indent: str) -> Iterator[str]:
-    for number, (name, below) in enumerate(tree.items(), 1):
-        last = number == len(tree)
-        yield f"{indent}{'└── ' if last else '├── '}{on_a_line(name)}"
-        yield from _branches(below, indent + ("    " if last else "│   "))
+    levels = [("", list(tree.items())[::-1])]  # each with its indent, and the children that are still to be drawn
+    while levels:
+        indent, rest = levels[-1]
+        if not rest:
+            levels.pop()
+            continue
+        child, below = rest.pop()
+        yield f"{indent}{'├── ' if rest else '└── '}{on_a_line(child)}"
+        levels.append((indent + ("│   " if rest else "    "), list(below.items())[::-1]))

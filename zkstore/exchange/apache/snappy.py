@@ -44,7 +44,7 @@ def decompress(block: bytes) -> bytes:
     if size > _BLOCK_BYTES_MAX:
         raise ValueError(f"it claims {size} bytes")
     content, end = bytearray(), len(block)
-    while at < end:
+    while at < end and len(content) <= size:
         tag = block[at]
         at += 1
         kind, length = tag & 3, tag >> 2
