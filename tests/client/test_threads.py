@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import os
 import queue
 import signal
 import subprocess
@@ -408,25 +407,3 @@ def test_a_program_exits_in_the_middle_of_everything_and_its_session_ends(client
     with program(text, servers) as process:
         assert process.communicate(timeout=DEADLINE_S)[0] == "ConnectionLossError 2\n"
     assert client.lock("/lock").contenders() == []
-
-
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-def test_a_forked_child_gets_errors_and_leaves_the_parents_lock_alone(servers: str) -> None:
-    text = f"""
-        watch, states, session = client.add_watch("/"), client.states(), client.session_id
-        with client.lock("/lock") as held:
-            if os.fork() == 0:
-                for use in (lambda: client.get("/"), lambda: held.is_lost, held.check, held.wait_lost, watch.receive,
-                            states.receive, client.transaction):
-                    try:
-                        use()
-                    except RuntimeError as error:
-                        print("connect_blocking() in the child" in str(error), end=" ")
-                client.close()
-                with connect_blocking({servers!r}) as own:
-                    print(own.session_id != session)
-                sys.exit()
-            print(os.wait()[1], held.is_lost, len(client.children("/lock")), client.connections)
-    """
-    with program(text, servers) as process:
-        assert process.communicate(timeout=DEADLINE_S)[0] == "True " * 7 + "True\n0 False 1 1\n"

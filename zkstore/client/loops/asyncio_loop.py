@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import _socket
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, cast
 
 _UNREAD_BYTES_MAX: Final = 1 << 20
@@ -111,8 +112,9 @@ class AsyncioLoop:
             timer.cancel()
 
     async def addresses_of(self, host: str, port: int) -> list[str]:
-        try:  # A number needs no thread.
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        found: Sequence[tuple[Any, ...]]
+        try:  # A number needs no thread, nor the resolver of gevent or eventlet.
+            found = _socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         except socket.gaierror:
             found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         return [str(place[0]) for *_, place in found]

@@ -98,6 +98,7 @@ class Copy:
         zxid: the moment that they are of; -1 before the first.
         ticket: lets a server resume after `zxid`; empty if the copy was not made by a stream.
         is_exact: whether no change can have been missed so far.
+        edits: it grows before and after each change of `znodes`, so another thread can tell a read of one moment.
     """
 
     def __init__(self, top: str, chroot: Chroot) -> None:
@@ -106,6 +107,7 @@ class Copy:
         self.zxid = -1
         self.ticket = b""
         self.is_exact = True
+        self.edits = 0
         self._prefix_bytes = len(chroot.prefix.encode())
 
     def rows(self, paths: Iterable[bytes], images: Iterable[bytes]) -> dict[str, Znode]:
@@ -115,6 +117,13 @@ class Copy:
 
     def apply(self, entries: Iterable[list[Any]]) -> list[Change]:
         """Apply the entries of whole txns. Each REPLACED has all of its decoded `rows` as its last field."""
+        self.edits += 1
+        try:
+            return self._apply(entries)
+        finally:
+            self.edits += 1
+
+    def _apply(self, entries: Iterable[list[Any]]) -> list[Change]:
         znodes, at = self.znodes, self._prefix_bytes
         changes: list[Change] = []
         for entry in entries:
@@ -155,10 +164,17 @@ class Copy:
         prefix, gone = top.rstrip("/") + "/", dict.fromkeys([top])
         if top in self.znodes and self.znodes[top].stat.num_children:
             gone |= dict.fromkeys(path for path in self.znodes if path.startswith(prefix))
-        return self.compare(gone | rows, zxid, is_exact=is_exact)
+        return self._compare(gone | rows, zxid, is_exact=is_exact)
 
     def compare(self, found: Mapping[str, Znode | None], zxid: int, *, is_exact: bool) -> list[Change]:
         """Take these znodes, None for one that is gone. Deletions come first, and the rest in the order of zxids."""
+        self.edits += 1
+        try:
+            return self._compare(found, zxid, is_exact=is_exact)
+        finally:
+            self.edits += 1
+
+    def _compare(self, found: Mapping[str, Znode | None], zxid: int, *, is_exact: bool) -> list[Change]:
         znodes = self.znodes
         if self.zxid < 0 and not znodes:  # Nobody reads changes before the first moment.
             znodes.update((path, znode) for path in sorted(found) if (znode := found[path]) is not None)

@@ -4,23 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
-from queue import Empty, SimpleQueue
 from typing import Final, Generic, Self, TypeVar
 
-from zkstore.client.threads.loop import (
-    LoopJob,
-    LoopThread,
-    call_back,
-    check_callback,
-    deadline_in,
-    in_thread,
-    seconds_until,
-)
+from zkstore.client.threads.loop import LoopJob, LoopThread, Reference
+from zkstore.client.threads.waiting import Bell, Mutex, call_back, check_callback, deadline_in, in_thread
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError
 from zkstore.limits import WATCH_EVENTS_MAX
@@ -76,17 +67,22 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             check_callback(callback)
         self.closed = False
         self._callback = callback
-        self._events: SimpleQueue[WatchEvent | None] = SimpleQueue()
+        self._events: deque[WatchEvent] = deque()
+        self._came = Bell()
         self._end: ClientError | None = None
-        self._calling = threading.Lock()
+        self._calling = Mutex()
         self._loop: LoopThread | None = None
+        self._reference: Reference | None = None
 
     @staticmethod
     def bind(watch: object, loop: LoopThread) -> None:
         """For the client: check the argument `watch`, and let it know whose events it gets."""
         if not isinstance(watch, BlockingWatch):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
-        watch._loop = loop
+        if watch._loop is not None and watch._loop.is_inherited:  # The parent's thread may have been in the callback.
+            watch._events, watch._came, watch._calling = deque(), Bell(), Mutex()
+        watch._loop, watch._reference = loop, loop.reference()
+        loop.watches.add(watch)
 
     def receive(self, timeout_ms: float | None = None) -> WatchEvent:
         if self._callback is not None:
@@ -94,29 +90,30 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         if self._loop is not None:
             self._loop.check_process()
         deadline = deadline_in(timeout_ms)
-        try:
-            event = self._events.get(timeout=None if deadline is None else seconds_until(deadline))
-        except Empty:
-            raise TimeoutError(_NOTHING_CAME) from None
-        if event is None:
-            self._events.put(None)  # for the next caller
-            raise self._end or EOFError(_ENDED)
-        return event
+        while True:
+            came, is_closed = self._came.next, self.closed
+            with suppress(IndexError):
+                return self._events.popleft()
+            if is_closed:
+                raise self._end or EOFError(_ENDED)
+            if not came.wait(deadline):
+                raise TimeoutError(_NOTHING_CAME)
 
     def close(self) -> None:
-        self.closed = True
-        self._events.put(None)
+        self.closed, self._reference = True, None
+        self._came.ring()
 
     def put(self, event: WatchEvent) -> None:
         """For the client: one more event."""
         if self.closed:
             return
-        if self._events.qsize() >= WATCH_EVENTS_MAX:
+        if len(self._events) >= WATCH_EVENTS_MAX:
             self.fail(WatchOverflowError(f"{WATCH_EVENTS_MAX} events were unread; the watch ended at {event.path}"))
             return
-        self._events.put(event)
+        self._events.append(event)
+        self._came.ring()
         # The thread lives only while events wait, so a watch that has fired leaves none behind.
-        if self._callback is not None and self._calling.acquire(blocking=False):
+        if self._callback is not None and self._calling.try_acquire():
             try:
                 in_thread(self._call_back)
             except RuntimeError:
@@ -128,17 +125,17 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         if not self.closed:
             self._end = error
             self.close()
-            if self._callback is not None and not isinstance(error, SessionLostError):
-                log.error("the callback %r gets no more events: %s", self._callback, error)
+            if self._callback is not None and not (self._loop is not None and self._loop.is_closing):
+                level = logging.WARNING if isinstance(error, SessionLostError) else logging.ERROR
+                log.log(level, "the callback %r gets no more events: %s", self._callback, error)
 
     def _call_back(self) -> None:
         assert self._callback is not None
         while True:
-            with suppress(Empty):
-                while (event := self._events.get_nowait()) is not None:
-                    call_back(self._callback, event)
+            while self._events:
+                call_back(self._callback, self._events.popleft())
             self._calling.release()
-            if self._events.empty() or not self._calling.acquire(blocking=False):
+            if not self._events or not self._calling.try_acquire():
                 return
 
 
@@ -149,14 +146,15 @@ class BlockingIterator(BlockingFeed[T]):
         self._loop = loop
         self._items = aiter(items)
         self._is_closed = False
-        self._taking = threading.Lock()
+        self._reference = loop.reference()
+        self._taking = Mutex()
         self._next: LoopJob[list[T]] | None = None
         self._taken: deque[T] = deque()
 
     def receive(self, timeout_ms: float | None = None) -> T:
         self._loop.check_process()
         deadline = deadline_in(timeout_ms)
-        if not self._taking.acquire(timeout=-1 if deadline is None else seconds_until(deadline)):
+        if not self._taking.acquire(deadline):
             raise TimeoutError(_NOTHING_CAME)
         try:
             return self._take(deadline)
@@ -220,8 +218,9 @@ class BlockingIterator(BlockingFeed[T]):
             try:
                 for item in self:
                     call_back(callback, item)
-            except SessionLostError:
-                pass  # The client was closed.
+            except SessionLostError as error:
+                if not self._loop.is_closing:
+                    log.warning("the callback %r gets nothing more: %s", callback, error)
             except Exception:
                 log.exception("the callback %r gets nothing more", callback)
 

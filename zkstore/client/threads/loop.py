@@ -4,217 +4,217 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import inspect
 import logging
 import os
-import selectors
+import sys
 import threading
+import weakref
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, contextmanager, suppress
-from contextvars import Context, ContextVar
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import Context
+from functools import cache, partial
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import anyio
 
 from zkstore.client.session.frames import CLOSE_S_MAX
-from zkstore.errors import ConfigError, SessionLostError
+from zkstore.client.threads import green
+from zkstore.client.threads.private_loop import PrivateLoop
+from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
+from zkstore.client.threads.wording import error_for_threads
+from zkstore.errors import LockLostError, SessionLostError
+from zkstore.model.integers import hex_text
+
+if TYPE_CHECKING:
+    from zkstore.client.client import Client
+    from zkstore.client.watch_table import EventReceiver
 
 CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
 """How long a thread that gives up, or a program that exits, waits for the loop to clean up."""
+
+_TURN_S: Final = 1.0
+"""How long the loop has for what asks no server, even when the caller's time limit has passed."""
+
+_CLOSED: Final = "the client is closed"
 
 T = TypeVar("T")
 
 log = logging.getLogger("zkstore.client")
 
-_deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 _running: set[LoopThread] = set()
+"""A forked child keeps its parent's here for good: collecting their tasks would run clean-up on the parent's socket."""
 
 
-def deadline_in(timeout_ms: float | None) -> float | None:
-    """When a wait of this thread must end: after `timeout_ms`, or sooner inside a `time_limit`."""
-    outer = _deadline.get()
-    if timeout_ms is None:
-        return outer
-    if not timeout_ms >= 0:
-        raise ConfigError(f"timeout_ms={timeout_ms}: give 0 or more, or None to wait without a limit")
-    own = monotonic() + timeout_ms / 1000
-    return own if outer is None else min(own, outer)
+class ParentsLockError(LockLostError, RuntimeError):
+    """A forked child acts as if it held a lock of its parent's."""
 
-
-def seconds_until(deadline: float) -> float:
-    """A timeout that locks and queues accept."""
-    return min(max(0.0, deadline - monotonic()), threading.TIMEOUT_MAX)
-
-
-@contextmanager
-def time_limit(timeout_ms: float | None) -> Iterator[None]:
-    """Let calls of this thread raise TimeoutError if they still wait `timeout_ms` from now.
-
-        with client.time_limit(500):
-            data, stat = client.get("/config")
-
-    A write that times out may still happen. Leaving a lock's block or closing the client is not limited.
-    """
-    token = _deadline.set(deadline_in(timeout_ms))
-    try:
-        yield
-    finally:
-        _deadline.reset(token)
-
-
-def in_thread(function: Callable[[], object]) -> None:
-    """Run a function in a thread that does not keep the program from exiting."""
-    threading.Thread(target=function, name="zkstore callback", daemon=True).start()
-
-
-def check_callback(given: object) -> None:
-    """Raises TypeError unless it is a plain function. Nobody would await an async one."""
-    if not callable(given) or inspect.iscoroutinefunction(given):
-        raise TypeError(f"give a plain function, without calling it; not {given!r}")
-
-
-def call_back(callback: Callable[..., object], *arguments: object) -> None:
-    """Call the user's function, and log its error, since no caller is there to catch it."""
-    try:
-        callback(*arguments)
-    except (Exception, SystemExit):
-        log.exception("the callback %r failed", callback)
-
-
-class ThreadLatch:
-    """A flag that is set once. It is cheaper than threading.Event, and Ctrl-C cannot leave its setter stuck."""
-
-    __slots__ = ("_lock", "is_set")
-
-    def __init__(self) -> None:
-        self.is_set = False
-        self._lock = threading.Lock()
-        self._lock.acquire()
-
-    def set(self) -> None:
-        if not self.is_set:
-            self.is_set = True
-            self._lock.release()
-
-    def wait(self, deadline: float | None) -> bool:
-        """Whether it was set in time."""
-        if not self.is_set and self._lock.acquire(timeout=-1 if deadline is None else seconds_until(deadline)):
-            self._lock.release()
-        return self.is_set
+    def __init__(self, message: str = "") -> None:
+        super().__init__(message or "this lock was taken before a fork, so the parent process holds it, not this one")
 
 
 class LoopJob(Generic[T]):
     """An async function that runs as a task of the loop, and its result."""
 
-    __slots__ = ("_begun", "_error", "_function", "_value", "done", "task")
+    __slots__ = ("_error", "_function", "_latches", "_traceback", "_value", "done", "task")
 
-    def __init__(self, function: Callable[[], Awaitable[T]], begun: ThreadLatch | None = None) -> None:
-        """`begun` is a latch that the function would set; it is set too if the function never runs."""
+    def __init__(self, function: Callable[[], Awaitable[T]], *latches: ThreadLatch) -> None:
+        """`latches` are those that the function would set; they are set too if it does not get that far."""
         self._function = function
-        self._begun = begun
+        self._latches = latches
         self._error: BaseException | None = None
+        self._traceback: TracebackType | None = None
         self._value: T
         self.done = ThreadLatch()
         self.task: asyncio.Task[None] | None = None
 
-    async def run(self) -> None:
+    async def run(self, loop: LoopThread) -> None:
         try:
             self._value = await self._function()
         except asyncio.CancelledError:
-            self.refuse()
+            self.refuse(loop.end)
         except BaseException as error:  # noqa: BLE001 - `result` raises it in the thread that asked.
-            self._error = error
+            self._error, self._traceback = error_for_threads(error), error.__traceback__
         self.done.set()
 
-    def refuse(self) -> None:
-        self._error = SessionLostError("the client is closed")
-        self.done.set()
-        if self._begun is not None:
-            self._begun.set()
+    def refuse(self, why: str) -> None:
+        self._error = SessionLostError(why)
+        for latch in (self.done, *self._latches):
+            latch.set()
 
     def result(self) -> T:
         if self._error is not None:
-            raise self._error
+            raise self._error.with_traceback(self._traceback)  # or it would grow each time
         return self._value
 
 
-class _PrivateLoop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        # A forked child shares an epoll object with its parent and could unregister its sockets; poll has no state.
-        super().__init__(getattr(selectors, "PollSelector", selectors.SelectSelector)())
-
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
-        """Look up names in a daemon thread. Python waits for asyncio's pool at exit, and shuts it with the main
-        thread, while other threads may still need to reconnect."""
-        future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
-
-        def work() -> None:
-            try:
-                future.set_result(func(*args))
-            except Exception as error:  # noqa: BLE001 - The task that waits gets it.
-                future.set_exception(error)
-
-        in_thread(work)
-        return asyncio.wrap_future(future, loop=self)
+class Reference:
+    """All that may still need a client holds this. The client closes when nobody does."""
 
 
 class LoopThread:
-    """An asyncio loop in a daemon thread. It runs no code of the user's, so it pings however busy the program is."""
+    """An asyncio loop in a daemon thread. It runs no code of the user's, so it pings however busy the program is.
 
-    def __init__(self) -> None:
-        self.is_inherited = False
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread = threading.Thread(target=self._run, name="zkstore client", daemon=True)
+    Attributes:
+        end: why calls fail once the thread has ended.
+        watches: they fail if the thread dies.
+        opened_at_s: when it began to connect, by `monotonic`.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.end = _CLOSED
+        self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
+        self.opened_at_s = 0.0
+        self._pid = 0  # while the thread runs
+        self._loop: PrivateLoop | None = None
+        self._thread: threading.Thread | None = None
         self._waiting: deque[LoopJob[Any]] = deque()
         self._jobs: set[LoopJob[Any]] = set()
         self._is_woken = False
         self._is_ended = False
+        self._gone = ThreadLatch()
         self._root: OpenBlock[Any] | None = None
+        self._reference: Callable[[], Reference | None] = lambda: None
 
-    def open(self, manager: AbstractAsyncContextManager[Any]) -> None:
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the thread stayed behind in the parent of this process. Some forks run no hooks, as uWSGI's."""
+        return self._pid != 0 and self._pid != os.getpid()
+
+    @property
+    def is_own_thread(self) -> bool:
+        return self._loop is not None and asyncio._get_running_loop() is self._loop
+
+    @property
+    def is_closing(self) -> bool:
+        return self._root is not None and self._root.is_leaving
+
+    def reference(self) -> Reference:
+        if (reference := self._reference()) is None:
+            reference = Reference()
+            self._reference = weakref.ref(reference, lambda _: self.soon(self._close_dropped))
+        return reference
+
+    # --- life -------------------------------------------------------------------------------------
+
+    def open(self, manager: AbstractAsyncContextManager[Any], deadline: float | None) -> None:
         """Start the thread and enter `manager` in it. The thread ends when that block does."""
-        self.check_process()
         if self._root is not None:
             raise RuntimeError("this client was opened before; call connect_blocking() again for a new session")
-        self._root = OpenBlock(self, manager)
-        self._loop = _PrivateLoop()
-        self._thread.start()
+        self._root = OpenBlock(self, manager, keeps_client=False)
+        self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), monotonic()
+        _close_at_exit_of_worker(self._pid)
+        _running.add(self)
         try:
-            _running.add(self)
-            self._root.enter()
+            self._thread = green.start_native_thread(self._run, "zkstore client")
+        except RuntimeError:
+            self._loop.close()
+            self._finish()
+            raise
+        try:
+            self._root.enter(deadline)
         except BaseException:
             self.close()
             raise
 
     def close(self) -> None:
-        """Leave the block and let the thread end. This never waits long, and does nothing in a forked child."""
-        if self._root is not None and not self.is_inherited:
+        """Leave the block and let the thread end. This never waits long."""
+        if self._root is not None:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
-            if threading.current_thread() is not self._thread:
-                self._thread.join(CLEAN_UP_S_MAX)
+            if not self.is_own_thread and not self.is_inherited:
+                self._join(monotonic() + CLEAN_UP_S_MAX)
 
-    def check_process(self) -> None:
-        if self.is_inherited:
-            raise RuntimeError(
-                "this client was opened before a fork, and its session and locks belong to the parent process; "
-                "call connect_blocking() in the child"
-            )
+    def _join(self, deadline: float) -> None:
+        if self._gone.wait(deadline) and self._thread is not None and not green.is_patched("_thread"):
+            self._thread.join(seconds_until(deadline))
+
+    def _close_dropped(self) -> None:
+        if self._root is not None and not self._root.is_leaving:
+            session = hex_text(self.client.session_id)
+            log.warning("closing session %s, because its client was dropped; keep the client, or close() it", session)
+            self._root.ask_to_leave(is_failed=False)
+
+    def _run(self) -> None:
+        loop, root = self._loop, self._root
+        assert loop is not None and root is not None
+        try:
+            with asyncio.Runner(loop_factory=lambda: loop) as runner:
+                try:
+                    runner.run(self._serve(root))
+                except BaseException as error:  # before the runner cancels the jobs, so that they tell why
+                    self.end = f"the client's thread has died of {error!r}; call connect_blocking() again"
+                    raise
+        except BaseException:
+            log.exception("the client's thread has died")
+            for watch in list(self.watches):
+                watch.fail(SessionLostError(self.end))
+        finally:
+            self._finish()
+
+    def _finish(self) -> None:
+        self._is_ended, self._pid = True, 0
+        for job in list(self._jobs):
+            job.refuse(self.end)
+        self.begin_jobs()
+        _running.discard(self)
+        self._gone.set()
+
+    async def _serve(self, root: OpenBlock[Any]) -> None:
+        await root.ended.wait()
+        self._is_ended = True
+        self.begin_jobs()
+        if tasks := [job.task for job in self._jobs if job.task is not None]:
+            # The end of the session ends most of them, each with its own error. The runner cancels the others.
+            await asyncio.wait(tasks, timeout=0.1)
+
+    # --- work -------------------------------------------------------------------------------------
 
     def call(self, function: Callable[[], Awaitable[T]]) -> T:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
-        job = LoopJob(function)
-        try:
-            self.start(job)
-            if not job.done.wait(_deadline.get()):
-                raise TimeoutError("no answer came within the time limit")
-        except BaseException:
-            self.cancel(job)
-            raise
-        return job.result()
+        return self._run_job(LoopJob(function), deadline_in(None)).result()
 
     def look(self, function: Callable[[], T]) -> T:
         """Run a function that does not wait, between two steps of the loop; here if the loop does not run."""
@@ -223,20 +223,32 @@ class LoopThread:
             return function()
 
         self.check_process()
-        if self._loop is None or self._is_ended or threading.current_thread() is self._thread:
+        if self._loop is not None and not self._is_ended and not self.is_own_thread:
+            deadline = deadline_in(None)
+            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, monotonic() + _TURN_S))
+            if job.task is not None:
+                return job.result()
+        try:
             return function()
-        job = LoopJob(in_loop)
+        except RuntimeError as error:
+            error_for_threads(error)
+            raise
+
+    def _run_job(self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
         try:
             self.start(job)
-            job.done.wait(None)
+            if not job.done.wait(deadline):
+                raise TimeoutError("no answer came within the time limit")
         except BaseException:
             self.cancel(job)
             raise
-        return function() if job.task is None else job.result()
+        return job
 
     def start(self, job: LoopJob[Any]) -> None:
         """Hand a job to the loop. No lock is taken, so a signal handler may use the client too."""
         self.check_caller()
+        if "greenlet" in sys.modules:
+            self._note_hub()
         self._waiting.append(job)
         if self._is_ended:
             self.begin_jobs()
@@ -244,11 +256,22 @@ class LoopThread:
             self._is_woken = True
             self.soon(self.begin_jobs)
 
+    def _note_hub(self) -> None:
+        assert self._loop is not None
+        if self._loop.hub is None and green.is_patched("_thread") and (hub := green.current_hub()) is not None:
+            self._loop.use_hub(hub)
+            # Or gevent would take a program that only waits for a callback for one that hangs.
+            hub.spawn(partial(self._gone.wait, None))
+
+    def check_process(self) -> None:
+        if self.is_inherited:
+            raise RuntimeError("this was begun before a fork and belongs to the parent process; begin it again here")
+
     def check_caller(self) -> None:
         self.check_process()
         if self._loop is None:
             raise RuntimeError("this client is not open; write `with connect_blocking(...) as client:`, or call open()")
-        if threading.get_ident() == self._thread.ident and not self._is_ended:
+        if self.is_own_thread and not self._is_ended:
             raise RuntimeError("the client's own thread cannot wait for the client; call it from another thread")
 
     def cancel(self, job: LoopJob[Any]) -> None:
@@ -275,120 +298,163 @@ class LoopThread:
             while True:
                 job = self._waiting.popleft()
                 if self._is_ended:
-                    job.refuse()
+                    job.refuse(self.end)
                 else:
                     self._jobs.add(job)  # asyncio holds its tasks only weakly
                     job.task = self._loop.create_task(self._do(job))
 
     async def _do(self, job: LoopJob[Any]) -> None:
-        await job.run()
+        await job.run(self)
         self._jobs.discard(job)
-
-    def _run(self) -> None:
-        loop, root = self._loop, self._root
-        assert loop is not None and root is not None
-        try:
-            with asyncio.Runner(loop_factory=lambda: loop) as runner:
-                runner.run(self._serve(root))
-        finally:
-            _running.discard(self)
-
-    async def _serve(self, root: OpenBlock[Any]) -> None:
-        await root.ended.wait()
-        self._is_ended = True
-        self.begin_jobs()
-        if tasks := [job.task for job in self._jobs if job.task is not None]:
-            # The end of the session ends most of them, each with its own error. The runner cancels the others.
-            await asyncio.wait(tasks, timeout=0.1)
 
 
 class OpenBlock(Generic[T]):
     """An `async with` that a task holds open for a thread. A cancel scope must be left by the task that entered it.
 
     Attributes:
+        settled: set once the block is entered, or never will be.
         body_over: set once the block's body has ended, also when the manager cancelled it, as a lost lock does.
+        unattended: its name for the log, once no thread waits to hear that entering has failed.
     """
 
-    def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T]) -> None:
-        self.is_entered = False
+    def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T], *, keeps_client: bool = True) -> None:
+        """With `keeps_client`, the client stays open for this block though the program has dropped both."""
+        self.loop = loop
+        self.is_entered = self.is_leaving = False
+        self.unattended = ""
+        self.settled = ThreadLatch()
         self.body_over = ThreadLatch()
         self.ended = asyncio.Event()
-        self._loop = loop
+        self._reference = loop.reference() if keeps_client else None
         self._manager = manager
         self._value: T
-        self._settled = ThreadLatch()
+        self._settled = asyncio.Event()
         self._leave = asyncio.Event()
         self._scope: anyio.CancelScope | None = None
-        self._job = LoopJob(self._hold, self._settled)
+        self._job = LoopJob(self._hold, self.settled, self.body_over)
 
-    def enter(self) -> T:
+    def begin(self) -> None:
+        """Enter the block without waiting for it."""
+        self.loop.start(self._job)
+
+    def enter(self, deadline: float | None) -> T:
         """Wait until the block is entered. If this raises, the caller has to `leave`."""
-        self._loop.start(self._job)
-        if not self._settled.wait(_deadline.get()):
+        self.begin()
+        if not self.settled.wait(deadline):
             raise TimeoutError("the time limit passed while waiting")
+        return self.value()
+
+    def value(self) -> T:
+        """Once it is settled: what `as` gets. Raises what entering has raised."""
         if not self.is_entered:
             self._job.done.wait(None)
             self._job.result()
         return self._value
 
+    async def wait_entered(self) -> None:
+        """For the loop's other tasks. Raises what entering has raised."""
+        await self._settled.wait()
+        if not self.is_entered:
+            self._job.result()
+
     def leave(self, *, is_failed: bool) -> None:
         """End the body, and raise what the block raises. If the thread's body `is_failed`, its error matters more."""
-        if is_failed:
-            if not self._loop.is_inherited:
-                self.ask_to_leave(is_failed=True)
-                self._job.done.wait(monotonic() + CLEAN_UP_S_MAX)
+        if self.loop.is_inherited:
+            if not is_failed:
+                raise ParentsLockError
             return
-        self._loop.check_process()
-        self.ask_to_leave(is_failed=False)
-        self._job.done.wait(None)
-        self._job.result()
+        self.ask_to_leave(is_failed=is_failed)
+        self._job.done.wait(monotonic() + CLEAN_UP_S_MAX if is_failed else None)
+        self._reference = None
+        if not is_failed:
+            self._job.result()
 
     def ask_to_leave(self, *, is_failed: bool) -> None:
         def in_loop() -> None:
-            self._loop.begin_jobs()  # Ctrl-C may have come before `start` woke the loop.
+            self.loop.begin_jobs()  # Ctrl-C may have come before `start` woke the loop.
             self._leave.set()
             if is_failed and self._scope is not None:
                 self._scope.cancel()
 
-        self._loop.soon(in_loop)
+        self.is_leaving = True
+        self.loop.soon(in_loop)
 
     async def _hold(self) -> None:
         try:
             if self._leave.is_set():
-                raise SessionLostError("the client is closed")
+                raise SessionLostError(_CLOSED)
             with anyio.CancelScope() as self._scope:
                 async with self._manager as self._value:
                     self.is_entered = True
-                    self._settled.set()
+                    self._settle()
                     try:
                         await self._leave.wait()
                         await anyio.lowlevel.checkpoint_if_cancelled()
                     finally:
                         self.body_over.set()
             if not self.is_entered:
-                raise SessionLostError("the client is closed")
+                raise SessionLostError(_CLOSED)
+        except Exception as error:
+            if self.unattended and not (self.is_entered or self.loop.is_closing or self.is_leaving):
+                log.warning("cannot open %s: %s", self.unattended, error)
+            raise
         finally:
-            self._settled.set()
+            self._settle()
             self.ended.set()
+
+    def _settle(self) -> None:
+        self._settled.set()
+        self.settled.set()
+
+
+# --- the end of the process -------------------------------------------------------------------------
 
 
 @atexit.register
 def _close_all() -> None:
     """Close the sessions that are still open, so that others need not wait for them to expire."""
     deadline = monotonic() + CLEAN_UP_S_MAX
-    loops = list(_running)
+    loops = [loop for loop in list(_running) if not loop.is_inherited]
     for loop in loops:
         assert loop._root is not None
         loop._root.ask_to_leave(is_failed=True)
     for loop in loops:
-        loop._thread.join(seconds_until(deadline))
+        loop._join(deadline)
 
 
-def _disown_all() -> None:
-    for loop in _running:
-        loop.is_inherited = True
-    _running.clear()
+def _close_all_after_other_threads() -> None:
+    """For an exit that comes before Python has waited for the program's threads, which may still use a client."""
+
+    def others() -> list[threading.Thread]:
+        ours = threading.main_thread(), threading.current_thread()
+        alive = (each for each in threading.enumerate() if each.is_alive() and not each.daemon and each not in ours)
+        return [each for each in alive if not each.name.startswith("zkstore ")]
+
+    def close_last() -> None:
+        while threads := others():
+            threads[0].join()
+        _close_all()
+
+    if others():
+        threading.Thread(target=close_last, name="zkstore exit").start()
+    else:
+        _close_all()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_disown_all)
+@cache
+def _close_at_exit_of_worker(pid: int) -> None:
+    """A worker of multiprocessing ends without running `atexit`; it has finalizers instead."""
+    if (util := sys.modules.get("multiprocessing.util")) is None:
+        return
+
+    def register(_: object = None) -> None:
+        util.Finalize(None, _close_all_after_other_threads, exitpriority=-1000)  # after the program's own
+
+    if sys.modules["multiprocessing.process"].parent_process() is not None:
+        register()
+    else:  # This may be a worker that still imports the program. It forgets its finalizers after that.
+        util.register_after_fork(_close_all, register)
+
+
+if not green.may_start_daemons():  # Python would wait for the client's thread before it runs `atexit`.
+    threading._register_atexit(_close_all_after_other_threads)  # type: ignore[attr-defined]

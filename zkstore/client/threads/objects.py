@@ -5,13 +5,25 @@ from __future__ import annotations
 import asyncio
 import random
 import threading
-from collections.abc import Callable, ItemsView, Iterable, Mapping, Sequence, ValuesView
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    Sequence,
+    ValuesView,
+)
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, NoReturn, Self, TypeVar
 
 import anyio
 
+from zkstore.client import loops
 from zkstore.client.client import Client, connect
 from zkstore.client.history import History
 from zkstore.client.hosts import Address
@@ -29,17 +41,23 @@ from zkstore.client.recipes.service_formats import Instance
 from zkstore.client.recipes.setting import LiveSetting
 from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.state import SessionState
+from zkstore.client.threads import green
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
-from zkstore.client.threads.loop import (
-    LoopThread,
-    ThreadLatch,
-    call_back,
-    check_callback,
-    deadline_in,
-    in_thread,
-    time_limit,
+from zkstore.client.threads.loop import LoopThread, ParentsLockError
+from zkstore.client.threads.twins import (
+    BlockTwin,
+    LiveTwin,
+    OwnBlockTwin,
+    Shown,
+    Twin,
+    asks,
+    chains,
+    gives,
+    like,
+    waits,
+    yields,
 )
-from zkstore.client.threads.twins import BlockTwin, OwnBlockTwin, Shown, Twin, asks, chains, gives, waits, yields
+from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, SessionLostError
 from zkstore.model.acl import Acl
@@ -47,9 +65,13 @@ from zkstore.wire.opcodes import AddWatchMode
 
 T = TypeVar("T")
 
+_owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None)
+
 
 class BlockingTransaction(Twin[Transaction]):
     """A `Transaction` for threads: `client.transaction().delete("/old").create("/new").commit()`."""
+
+    _may_move = False  # It would lose the writes that it has.
 
     __len__ = asks(Transaction.__len__)
     create = chains(Transaction.create)
@@ -78,6 +100,8 @@ class BlockingHeld(Twin[Held]):
         for row in rows:
             held.check()
             storage.write(row, fence=held.fence)
+
+    In a forked child it counts as lost: the parent holds the lock.
     """
 
     def __init__(self, loop: LoopThread, inner: Held, over: ThreadLatch) -> None:
@@ -87,11 +111,28 @@ class BlockingHeld(Twin[Held]):
     path = Shown[str]()
     znode = Shown[str]()
     fence = Shown[int]()
-    is_lost = Shown[bool]()
-    time_left_s = Shown[float]()
-    check = asks(Held.check)
     waiting = waits(Held.waiting)
     transaction = gives(Held.transaction, BlockingTransaction)
+
+    def _shown(self) -> Held:
+        return self._object
+
+    def _made_again(self) -> NoReturn:
+        raise ParentsLockError
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lock was lost before you released it. It looks at the clock, so it is right after a pause too."""
+        return self._home.is_inherited or self._object.is_lost
+
+    @property
+    def time_left_s(self) -> float:
+        """For how long the lock is yours if no server answers again; 0 once it is lost or released."""
+        return 0.0 if self._home.is_inherited else self._object.time_left_s
+
+    def check(self) -> None:
+        """Raise LockLostError unless you still hold the lock. It asks no server, so call it before each step."""
+        self._inner.check()
 
     def wait_lost(self, timeout_ms: float | None = None) -> bool:
         """Wait until the lock is lost or released, and return True; return False after `timeout_ms`.
@@ -99,9 +140,8 @@ class BlockingHeld(Twin[Held]):
         while not held.wait_lost(60_000):
             run_due_jobs()
         """
-        self._loop.check_process()
         deadline = deadline_in(timeout_ms)
-        if self._over.wait(deadline) or self.is_lost:
+        if self._home.is_inherited or self._over.wait(deadline) or self.is_lost:
             return True
         if deadline == deadline_in(None):
             raise TimeoutError("the time limit passed while waiting")
@@ -112,11 +152,11 @@ class BlockingHeld(Twin[Held]):
 
         held.on_lost(process.terminate)
         """
-        self._loop.check_process()
         check_callback(callback)
 
         def wait() -> None:
-            self._over.wait(None)
+            if not self._home.is_inherited:
+                self._over.wait(None)
             if self.is_lost:
                 call_back(callback)
 
@@ -138,8 +178,23 @@ class BlockingLock(BlockTwin[Lock]):
     contenders = waits(Lock.contenders)
 
     def __enter__(self) -> BlockingHeld:
-        manager = self._inner.held_by(threading.current_thread())
+        manager = self._inner.held_by(_current_owner())
         return self._enter(manager, lambda held, block: BlockingHeld(self._loop, held, block.body_over))
+
+
+def _current_owner() -> object:
+    """Who would wait for itself if it took its lock again.
+
+    A pool's thread may take a lock for one request and go on to serve another, as with FastAPI's dependencies; each
+    has a context of its own. The main thread and an event loop's have many contexts, which cannot wait for each other.
+    """
+    thread = threading.get_ident()
+    if (thread == threading.main_thread().ident or loops.running()) and green.current_hub() is None:
+        return thread
+    owner = _owner.get()
+    if owner is None or owner[0] != thread:
+        _owner.set(owner := (thread, object()))
+    return owner
 
 
 class BlockingSemaphore(BlockingLock):
@@ -169,7 +224,7 @@ class BlockingElection(BlockingLock):
                     raise
 
 
-class BlockingMirror(OwnBlockTwin[Mirror], Mapping[str, Znode]):
+class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
     """A `Mirror` for threads. It may move on between two look-ups; `snapshot()` and `items()` are of one moment.
 
     with client.mirror("/services") as services:
@@ -181,15 +236,51 @@ class BlockingMirror(OwnBlockTwin[Mirror], Mapping[str, Znode]):
     is_behind = Shown[bool]()
     is_exact = Shown[bool]()
     is_of_one_moment = Shown[bool]()
-    __getitem__ = asks(Mirror.__getitem__)
-    __len__ = asks(Mirror.__len__)
-    __iter__ = asks(Mirror.__iter__)
-    snapshot = asks(Mirror.snapshot)
-    keys = asks(Mirror.keys)
-    values = asks(Mirror.values)
-    items = asks(Mirror.items)
     changes = yields(Mirror.changes)
     sync = waits(Mirror.sync)
+
+    def __init__(self, loop: LoopThread, inner: Mirror) -> None:
+        super().__init__(loop, inner)
+        self._stand_in = {}
+
+    def _content(self) -> dict[str, Znode]:
+        return self._object.snapshot()
+
+    def _read(self, read: Callable[[Mapping[str, Znode]], T]) -> T:
+        """Read in this thread. Only if the loop is in the middle of a txn, read again after that."""
+        if self._is_standing_in():
+            return read(self._stand_in)
+        mirror = self._object
+        edits = mirror._copy.edits
+        if mirror._copy.zxid >= 0 and not edits % 2:
+            value = read(mirror._znodes)
+            if mirror._copy.edits == edits:
+                return value
+        return self._home.look(lambda: read(mirror))
+
+    def __getitem__(self, path: str) -> Znode:
+        if (znode := self._read(lambda znodes: znodes.get(path))) is None:
+            raise KeyError(path)
+        return znode
+
+    def __len__(self) -> int:
+        return self._read(len)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._read(list))
+
+    @like(Mirror.snapshot)
+    def snapshot(self) -> dict[str, Znode]:
+        return self._read(dict)
+
+    def keys(self) -> KeysView[str]:
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[Znode]:
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, Znode]:
+        return self.snapshot().items()
 
 
 class BlockingRegistration(OwnBlockTwin[Registration]):
@@ -210,29 +301,52 @@ class BlockingAnnouncement(OwnBlockTwin[Announcement]):
     update = waits(Announcement.update)
 
 
-class BlockingMembers(OwnBlockTwin[Members[T]], Mapping[str, T]):
+class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
     """A group or a service for threads. It may move on between two look-ups; `items()` is of one moment."""
 
     path = Shown[str]()
     is_behind = Shown[bool]()
-    __len__ = asks(Members.__len__)
-    __iter__ = asks(Members.__iter__)
-    keys = asks(Members.keys)
     sync = waits(Members.sync)
     wait_for = waits(Members.wait_for)
 
+    def __init__(self, loop: LoopThread, inner: Members[T]) -> None:
+        super().__init__(loop, inner)
+        self._stand_in: dict[str, T] = {}
+        self._known: tuple[int, dict[str, T]] = -1, {}
+
+    def _content(self) -> dict[str, T]:
+        return self._object._now()
+
+    def _now(self) -> dict[str, T]:
+        """The members. The loop's thread works them out once after each change."""
+        if self._is_standing_in():
+            return self._stand_in
+        mirror, known = self._object._mirror, self._known
+        if known[0] != mirror._change_count:
+            known = self._known = self._home.look(lambda: (mirror._change_count, self._content()))
+        return known[1]
+
     def __getitem__(self, name: str) -> T:
-        return self._loop.look(lambda: self._inner[name])
+        return self._now()[name]
+
+    def __len__(self) -> int:
+        return len(self._now())
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._now())
+
+    def keys(self) -> KeysView[str]:
+        return self._now().keys()
 
     def values(self) -> ValuesView[T]:
-        return self._loop.look(self._inner.values)
+        return self._now().values()
 
     def items(self) -> ItemsView[str, T]:
-        return self._loop.look(self._inner.items)
+        return self._now().items()
 
+    @like(Members.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[MemberChange[T]]:
-        """First each member that is there now, and then each change once and in order."""
-        return BlockingIterator(self._loop, self._loop.look(self._inner.changes))
+        return self._feed(lambda: self._inner.changes())
 
 
 class BlockingGroup(BlockingMembers[bytes]):
@@ -244,10 +358,13 @@ class BlockingGroup(BlockingMembers[bytes]):
 class BlockingLiveService(BlockingMembers[Instance]):
     """A `Service` for threads: `with client.discover("/services/api") as api: print(api.instances)`."""
 
-    instances = Shown[list[Instance]]()
+    @property
+    def instances(self) -> list[Instance]:
+        """The instances of this moment, in the order of their names."""
+        return list(self._now().values())
 
 
-class BlockingLiveSetting(OwnBlockTwin[LiveSetting[T]]):
+class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
     """A `LiveSetting` for threads. `validate` runs in the client's thread, so it must not block or use the client.
 
     with client.setting("/config/limit", int, default=10) as limit:
@@ -259,25 +376,34 @@ class BlockingLiveSetting(OwnBlockTwin[LiveSetting[T]]):
     is_behind = Shown[bool]()
     sync = waits(LiveSetting.sync)
 
+    def __init__(self, loop: LoopThread, inner: LiveSetting[T]) -> None:
+        super().__init__(loop, inner)
+        self._stand_in: T = self._content()
+
+    def _content(self) -> T:
+        return self._object._value
+
     @property
     def value(self) -> T:
-        """The last good value; see `LiveSetting.value`."""
-        return self._loop.look(lambda: self._inner.value)
+        """The last good value; reading it asks no server. Do not change it in place: use `update`."""
+        if self._is_standing_in():
+            return self._stand_in
+        return self._content() if self._block is not None else self._home.look(lambda: self._object.value)
 
+    @like(LiveSetting.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[T]:
-        """The value of now, and then each good value in order; see `LiveSetting.changes`."""
-        return BlockingIterator(self._loop, self._loop.look(self._inner.changes))
+        return self._feed(lambda: self._inner.changes())
 
+    @like(LiveSetting.set)
     def set(self, value: T) -> None:
-        """Store `value`; see `LiveSetting.set`."""
-        self._loop.call(lambda: self._inner.set(value))
+        self._call(lambda: self._inner.set(value))
 
     def update(self, function: Callable[[T], T]) -> T:
         """Store `function(value)` and return it; see `LiveSetting.update`. `function` runs in your thread."""
         while True:
-            basis, old = self._loop.call(self._inner._begin_update)
+            basis, old = self._call(self._inner._begin_update)
             new = function(old)
-            if self._loop.call(partial(self._inner._end_update, basis, new)):
+            if self._call(partial(self._inner._end_update, basis, new)):
                 return new
 
 
@@ -397,17 +523,41 @@ class BlockingClient(Twin[Client]):
     While there is no connection, calls wait; bound that with `time_limit`.
     """
 
+    _connect: Callable[..., Client]
+    _is_opened_by_fork = False
+
+    @classmethod
+    def _made_by(cls, connect: Callable[..., Client]) -> Self:
+        client = connect()
+        twin = cls(LoopThread(client), client)
+        twin._connect = connect
+        return twin
+
     def open(self) -> Self:
-        """Wait for the first connection, as `with` does. Raises ConnectionLossError or AuthFailedError."""
-        self._loop.open(self._inner)
+        """Connect, as `with` does. Raises ConnectionLossError or AuthFailedError, unless you gave `wait=False`."""
+        if not (self._home.is_inherited or self._is_opened_by_fork):
+            self._home.open(self._object, deadline_in(None))
+        elif self._inner._session.waits:  # as in a hook that runs in each worker
+            self._call(self._inner._session.wait_connected_in_time)
         return self
 
     def close(self) -> None:
         """End the session and the client's thread; later calls raise SessionLostError. The program's exit does it too.
 
-        In a forked child it does nothing.
+        In a forked child it ends only the child's session.
         """
-        self._loop.close()
+        self._home.close()
+
+    def _made_again(self) -> Self:
+        parents = self._object._session
+        twin = self._made_by(partial(self._connect, auth=list(parents._identities), wait=False))
+        if self._home.is_closing:
+            twin._home.open(_closed(twin._object), None)
+            twin._home.close()
+        else:
+            twin._home.open(twin._object, None)
+            twin._object._session.waits, twin._is_opened_by_fork = parents.waits, True
+        return twin
 
     def __enter__(self) -> Self:
         return self.open()
@@ -466,6 +616,7 @@ class BlockingClient(Twin[Client]):
     announce = gives(Client.announce, BlockingAnnouncement)
     discover = gives(Client.discover, BlockingLiveService)
 
+    @like(Client.setting, "BlockingLiveSetting")
     def setting(
         self,
         path: str,
@@ -475,9 +626,10 @@ class BlockingClient(Twin[Client]):
         validate: Callable[[T], object] | None = None,
         acl: Sequence[Acl] | None = None,
     ) -> BlockingLiveSetting[T]:
-        """The value of one znode, live and with a type, for `with`; see `Client.setting`."""
-        inner = self._loop.look(lambda: self._inner.setting(path, type, default=default, validate=validate, acl=acl))
-        return BlockingLiveSetting(self._loop, inner)
+        def make() -> LiveSetting[T]:
+            return self._inner.setting(path, type, default=default, validate=validate, acl=acl)
+
+        return self._give(BlockingLiveSetting, make)
 
     def add_watch(
         self, path: str, mode: AddWatchMode = AddWatchMode.PERSISTENT, *, watch: BlockingWatch | None = None
@@ -490,7 +642,13 @@ class BlockingClient(Twin[Client]):
     @property
     def history(self) -> BlockingHistory:
         """What the ensemble tells of the past."""
-        return BlockingHistory(self._loop, self._loop.look(lambda: self._inner.history))
+        return self._give(BlockingHistory, lambda: self._inner.history)
+
+
+@asynccontextmanager
+async def _closed(client: Client) -> AsyncIterator[None]:
+    await client.close()
+    yield
 
 
 def connect_blocking(
@@ -511,10 +669,12 @@ def connect_blocking(
         with connect_blocking("zk1,zk2,zk3/app") as client:
             data, stat = client.get("/config")
 
-    By default it opens a new session when its session is lost. It belongs to the process that opened it: in a forked
-    child, its calls raise RuntimeError.
+    By default it opens a new session when its session is lost. In a forked child it opens a session of its own when
+    it is first used; the parent's locks, registrations, watches and callbacks stay with the parent. Under gevent and
+    eventlet, a call that waits lets other greenlets run. A client that you drop closes.
     """
-    client = connect(
+    make = partial(
+        connect,
         servers,
         timeout_ms=timeout_ms,
         connect_timeout_ms=connect_timeout_ms,
@@ -526,4 +686,4 @@ def connect_blocking(
         acl=acl,
         wait=wait,
     )
-    return BlockingClient(LoopThread(), client)
+    return BlockingClient._made_by(make)

@@ -9,39 +9,109 @@
         counter = gives(Client.counter, BlockingCounter)      # a method whose result has a twin
 
 A recipe that is used by `async with` derives from `BlockTwin`.
+
+In a forked child, a twin moves at its first use: it makes its async object again, by the call that made it in the
+parent. That call moves the twin on which it was made, and so on up to the client, which opens a new session.
 """
 
 from __future__ import annotations
 
 import functools
+import inspect
+import os
+import sys
 import threading
-from collections.abc import AsyncIterable, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from time import monotonic
+from types import FrameType
+from typing import Any, ClassVar, Concatenate, Final, Generic, NamedTuple, ParamSpec, Self, TypeVar, cast, get_args
 
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock
+from zkstore.client.threads.waiting import Mutex, deadline_in
+from zkstore.client.threads.wording import doc_for_threads, error_for_threads
 from zkstore.errors import SessionLostError
 
 A = TypeVar("A")
 T = TypeVar("T")
 P = ParamSpec("P")
 
+_FIRST_CONNECTION_S: Final = 1.0
+"""With `wait=False`, a program still waits so long for its first connection before it goes on with defaults."""
+_LOOK_S: Final = 0.05
+
 
 class Twin(Generic[A]):
-    """An async object as threads use it. Only the loop's thread touches the object itself."""
+    """An async object as threads use it. Only the loop's thread changes the object itself."""
+
+    _may_move: ClassVar[bool] = True
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
-        self._loop = loop
-        self._inner = inner
+        self._home = loop
+        self._object = inner
+        self._reference = loop.reference()
+        self._make: Callable[[], Self] | None = None
+        self._movers: dict[int, Mutex] = {}  # by pid, since a fork may come while one is held
 
     def __repr__(self) -> str:
-        if self._loop.is_inherited:
+        if self._home.is_inherited:
             return f"<{type(self).__name__} of the parent process>"
         return f"<blocking {self._loop.look(self._inner.__repr__).removeprefix('<')}"
 
+    @property
+    def _loop(self) -> LoopThread:
+        if self._home.is_inherited:
+            self._move()
+        return self._home
+
+    @property
+    def _inner(self) -> A:
+        if self._home.is_inherited:
+            self._move()
+        return self._object
+
+    def _move(self) -> None:
+        mover = self._movers.setdefault(os.getpid(), Mutex())
+        if not mover.acquire(deadline_in(None)):
+            raise TimeoutError("the time limit passed while waiting")
+        try:
+            if self._home.is_inherited:
+                vars(self).update(vars(self._made_again()))
+        finally:
+            mover.release()
+
+    def _made_again(self) -> Self:
+        if self._make is None or not self._may_move:
+            self._home.check_process()
+        assert self._make is not None
+        return self._make()
+
+    def _shown(self) -> A:
+        """The object whose attributes `Shown` reads."""
+        return self._inner
+
+    def _call(self, function: Callable[[], Awaitable[T]]) -> T:
+        return self._loop.call(function)
+
+    def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
+        return BlockingIterator(self._loop, self._loop.look(function))
+
+    def _give(self, twin: type[W], function: Callable[[], Any]) -> W:
+        given = twin(self._loop, self._loop.look(function))
+        given._make = functools.partial(self._give, twin, function)
+        return given
+
 
 W = TypeVar("W", bound=Twin[Any])
+
+
+class _Entry(NamedTuple):
+    """A block, and who has entered it."""
+
+    block: OpenBlock[Any]
+    frame: FrameType
+    thread: int
 
 
 class BlockTwin(Twin[A]):
@@ -49,53 +119,209 @@ class BlockTwin(Twin[A]):
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
         super().__init__(loop, inner)
-        self._blocks: list[tuple[int, OpenBlock[Any]]] = []
+        self._entries: list[_Entry] = []
+
+    def _made_again(self) -> Self:
+        twin = super()._made_again()
+        twin._entries = self._entries  # The child may come to the end of a block that the parent has entered.
+        return twin
 
     def _enter(self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]) -> W:
-        block = OpenBlock(self._loop, manager)
-        entry = threading.get_ident(), block
         self._loop.check_caller()
+        block = OpenBlock(self._loop, manager)
+        entry = _Entry(block, sys._getframe(2), threading.get_ident())
         try:
-            twin = wrap(block.enter(), block)
-            self._blocks.append(entry)
+            twin = wrap(block.enter(deadline_in(None)), block)
+            self._entries.append(entry)
         except BaseException:  # After Ctrl-C or a time limit, nothing of the attempt may be left.
             block.leave(is_failed=True)
             raise
         return twin
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        # Several threads may be inside. An ExitStack may also leave in another thread than it entered in.
-        blocks = self._blocks[::-1]
-        entry = next((entry for entry in blocks if entry[0] == threading.get_ident()), blocks[0])
+        # Several may be inside. A `with` ends in its frame, but a generator's frame may have moved to another thread.
+        # An ExitStack ends in another frame, and perhaps in another thread too.
+        frame, thread = sys._getframe(1), threading.get_ident()
+        entry = max(self._entries[::-1], key=lambda each: (each.frame is frame, each.thread == thread), default=None)
+        if entry is None:
+            raise RuntimeError(f"{self!r} is left, but it was not entered")
         try:
-            self._blocks.remove(entry)
-            entry[1].leave(is_failed=kind is not None)
+            self._entries.remove(entry)
+            entry.block.leave(is_failed=kind is not None)
         except KeyboardInterrupt:
-            entry[1].leave(is_failed=True)
+            entry.block.leave(is_failed=True)
             raise
 
 
-class OwnBlockTwin(BlockTwin[A]):
-    """The twin of an async context manager that gives itself to `as`, and that ends quietly with its client."""
+class OwnBlockTwin(Twin[A]):
+    """The twin of an async context manager that gives itself to `as`, and that ends quietly with its client.
+
+    With `wait=False`, and after a fork, it may be open for its user while it still waits for a server.
+    """
+
+    _keeps_client: ClassVar[bool] = True
+
+    def __init__(self, loop: LoopThread, inner: A) -> None:
+        super().__init__(loop, inner)
+        self._block: OpenBlock[Any] | None = None
+
+    def open(self) -> Self:
+        """Begin, as `with` does. It goes on until you call `close()`, or the client closes.
+
+        With `wait=False`, it returns without a connection too, and catches up when there is one.
+        """
+        loop = self._loop
+        loop.check_caller()
+        if self._block is not None:
+            raise RuntimeError(f"{self!r} was used before; ask the client for a new one")
+        block = self._new_block()
+        try:
+            if loop.client._session.waits:
+                block.enter(deadline_in(None))
+            else:
+                block.begin()
+                self._wait_while_hopeful(block)
+        except BaseException:  # After Ctrl-C or a time limit, nothing of the attempt may be left.
+            block.leave(is_failed=True)
+            raise
+        self._block, block.unattended = block, repr(self)
+        return self
+
+    def close(self) -> None:
+        """End it, as the end of its `with` block does."""
+        self._leave(is_failed=False)
 
     def __enter__(self) -> Self:
-        return self._enter(cast("AbstractAsyncContextManager[A]", self._inner), lambda *_: self)
+        return self.open()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        with suppress(SessionLostError):
-            super().__exit__(kind)
+        self._leave(is_failed=kind is not None)
+
+    def _leave(self, *, is_failed: bool) -> None:
+        if (block := self._block) is None or block.is_leaving:
+            return
+        if self._home.is_inherited:
+            block.is_leaving = True
+            return
+        try:
+            with suppress(SessionLostError):
+                block.leave(is_failed=is_failed or not block.is_entered)
+        except KeyboardInterrupt:
+            block.leave(is_failed=True)
+            raise
+
+    def _new_block(self) -> OpenBlock[Any]:
+        client, manager = self._home.client, cast("AbstractAsyncContextManager[A]", self._object)
+
+        @asynccontextmanager
+        async def once_connected() -> AsyncIterator[None]:
+            if not client._session.waits:
+                await client.term()
+            async with manager:
+                yield
+
+        return OpenBlock(self._home, once_connected(), keeps_client=self._keeps_client)
+
+    def _wait_while_hopeful(self, block: OpenBlock[Any]) -> None:
+        """Wait for a block while the client is connected, or has just begun to connect. Raises what entering raises."""
+        client, limit = self._home.client, deadline_in(None)
+        patience_s = client._connect_timeout_ms / 1000 if client._session.waits else _FIRST_CONNECTION_S
+        while not block.settled.is_set:
+            now_s = monotonic()
+            if limit is not None and now_s >= limit:
+                return
+            if not client.state.is_connected and now_s >= self._home.opened_at_s + patience_s:
+                return
+            block.settled.wait(min(now_s + _LOOK_S, limit or float("inf")))
+        if not block.is_leaving:
+            block.value()
+
+    def _waiting_block(self) -> OpenBlock[Any] | None:
+        """The block, if the user has opened it and it is not entered."""
+        if self._home.is_inherited:
+            self._move()
+        block = self._block
+        return None if block is None or block.is_entered else block
+
+    def _call(self, function: Callable[[], Awaitable[T]]) -> T:
+        if (block := self._waiting_block()) is None:
+            return super()._call(function)
+
+        async def once_entered() -> T:
+            if not self._home.client._session.waits:
+                await self._home.client._session.wait_connected_in_time()
+            await block.wait_entered()
+            return await function()
+
+        return super()._call(once_entered)
+
+    def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
+        if (block := self._waiting_block()) is None:
+            return super()._feed(function)
+
+        async def once_entered() -> AsyncIterator[T]:
+            await block.wait_entered()
+            async for item in function():
+                yield item
+
+        return BlockingIterator(self._home, once_entered())
+
+
+class LiveTwin(OwnBlockTwin[A]):
+    """The twin of a copy that is kept up to date. If it was open at a fork, it opens again in the child.
+
+    Attributes:
+        _stand_in: what it shows while it waits for its first copy: the parent's last, or else a default.
+    """
+
+    _keeps_client = False
+    _stand_in: Any
+
+    def _content(self) -> Any:
+        """What the async object shows, in the form of `_stand_in`."""
+        raise NotImplementedError
+
+    def _made_again(self) -> Self:
+        twin = super()._made_again()
+        if (block := self._block) is not None:
+            twin._stand_in = self._content() if block.is_entered else self._stand_in
+            twin._block = twin._new_block()
+            twin._block.unattended = block.unattended
+            if block.is_leaving:
+                twin._block.ask_to_leave(is_failed=True)
+            twin._block.begin()
+        return twin
+
+    def _shown(self) -> A:
+        self._is_standing_in()
+        return self._object
+
+    def _is_standing_in(self) -> bool:
+        if (block := self._waiting_block()) is None:
+            return False
+        if not self._home.is_own_thread:
+            with suppress(SessionLostError):  # A closed copy still shows what it has.
+                self._wait_while_hopeful(block)
+        return not block.is_entered
 
 
 class Shown(Generic[T]):
-    """The attribute of the same name."""
+    """The attribute of the same name. The user's thread reads it, so a property has to be safe for that."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
+        originals = (each for base in getattr(owner, "__orig_bases__", ()) for each in get_args(base))
+        shown = next((getattr(each, name) for each in originals if hasattr(each, name)), None)
+        self.__doc__ = doc_for_threads(shown.__doc__) if isinstance(shown, property) else ""
 
     def __get__(self, twin: Twin[Any] | None, owner: type | None = None) -> T:
         if twin is None:
             return cast("T", self)
-        return twin._loop.look(lambda: getattr(twin._inner, self._name))  # type: ignore[no-any-return]
+        try:
+            return getattr(twin._shown(), self._name)  # type: ignore[no-any-return]
+        except RuntimeError as error:
+            error_for_threads(error)
+            raise
 
     def __set__(self, twin: Twin[Any], value: T) -> None:
         raise AttributeError(f"{self._name} cannot be set")
@@ -103,43 +329,66 @@ class Shown(Generic[T]):
 
 def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
     """An async method: the thread waits for its result."""
-    name = method.__name__
 
-    @functools.wraps(method)
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         if kwargs.get("watch") is not None:
             BlockingWatch.bind(kwargs["watch"], self._loop)
-        bound: Callable[P, Awaitable[T]] = getattr(self._inner, name)
-        return self._loop.call(lambda: bound(*args, **kwargs))
+        return self._call(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
 
-    return call
+    return like(method)(call)
 
 
 def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
     """A plain method with a plain result."""
-    return _plain(method, lambda _, result: result)
+
+    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._loop.look(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
+
+    return like(method)(call)
 
 
 def gives(method: Callable[Concatenate[Any, P], Any], twin: type[W]) -> Callable[Concatenate[Any, P], W]:
     """A plain method whose result has a twin."""
-    return _plain(method, lambda self, result: twin(self._loop, result))
+
+    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
+        return self._give(twin, _bound(self, method, args, kwargs))
+
+    return like(method, twin.__name__)(call)
 
 
 def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
     """A plain method that returns its own object."""
-    return _plain(method, lambda self, _: self)
+
+    def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
+        self._loop.look(_bound(self, method, args, kwargs))
+        return self
+
+    return like(method, "Self")(call)
 
 
 def yields(
     method: Callable[Concatenate[Any, P], AsyncIterable[T]],
 ) -> Callable[Concatenate[Any, P], BlockingIterator[T]]:
     """A method whose result is used by `async for`."""
-    return _plain(method, lambda self, result: BlockingIterator(self._loop, result))
+
+    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> BlockingIterator[T]:
+        return self._feed(_bound(self, method, args, kwargs))
+
+    return like(method, BlockingIterator.__name__)(call)
 
 
-def _plain(method: Callable[..., Any], wrap: Callable[[Any, Any], Any]) -> Callable[..., Any]:
-    @functools.wraps(method)
-    def call(self: Twin[Any], /, *args: Any, **kwargs: Any) -> Any:
-        return wrap(self, self._loop.look(lambda: getattr(self._inner, method.__name__)(*args, **kwargs)))
+def _bound(twin: Twin[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
+    return lambda: getattr(twin._inner, method.__name__)(*args, **kwargs)
 
-    return call
+
+def like(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
+    """A decorator: `help` shows the name, signature and docstring of `method`, in the words of threads."""
+
+    def describe(function: Any) -> Any:
+        functools.update_wrapper(function, method)
+        function.__doc__ = doc_for_threads(method.__doc__)
+        if result is not None:
+            function.__signature__ = inspect.signature(method).replace(return_annotation=result)
+        return function
+
+    return describe

@@ -1,0 +1,159 @@
+"""gevent and eventlet, whose threads are greenlets that take turns in a hub, all in one native thread.
+
+The client's loop runs in a native thread there too. So it pings while a greenlet blocks the hub, and the program sees
+no running asyncio loop. That thread uses nothing that is patched, and it reaches greenlets only by `Hub.soon`.
+
+Neither library is imported here, and each call looks again: a program may patch before or after it opens a client.
+"""
+
+from __future__ import annotations
+
+import _socket
+import os
+import sys
+import threading
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+_modules: Final[dict[str, Any]] = sys.modules
+
+
+def _is_patched_by_gevent(module: str) -> bool:
+    return module in getattr(_modules.get("gevent.monkey"), "saved", ())
+
+
+def _is_patched_by_eventlet(module: str) -> bool:
+    return module.removeprefix("_") in getattr(_modules.get("eventlet.patcher"), "already_patched", ())
+
+
+def is_patched(module: str) -> bool:
+    """Whether `_thread`, `socket` or `select` is monkey-patched."""
+    return _is_patched_by_gevent(module) or _is_patched_by_eventlet(module)
+
+
+def original(module: str, name: str) -> Any:
+    """What `name` in one of those modules is without the patch. Raises AttributeError."""
+    if _is_patched_by_gevent(module):
+        return _modules["gevent.monkey"].get_original(module, name)
+    if _is_patched_by_eventlet(module):
+        return getattr(_modules["eventlet.patcher"].original(module), name)
+    return getattr(__import__(module), name)
+
+
+class Hub(ABC):
+    """The hub of one native thread, in one process."""
+
+    def __init__(self, hub: Any) -> None:
+        self.hub = hub
+        self.pid = os.getpid()
+        self._due: deque[Callable[[], object]] = deque()
+
+    def soon(self, function: Callable[[], object]) -> None:
+        """From any thread: have the hub call a function that does not wait."""
+        self._due.append(function)
+        self._wake()
+
+    def _call_due(self) -> None:
+        while self._due and self.pid == os.getpid():
+            self._due.popleft()()
+
+    @abstractmethod
+    def _wake(self) -> None: ...
+
+    @abstractmethod
+    def spawn(self, function: Callable[[], object]) -> None:
+        """In the hub's thread: start a greenlet."""
+
+    @abstractmethod
+    def event(self) -> Any:
+        """An event for greenlets, with `set()` and `wait(timeout_s)`."""
+
+
+class _GeventHub(Hub):
+    def __init__(self, hub: Any) -> None:
+        super().__init__(hub)
+        self._watcher = hub.loop.async_(ref=False)
+        self._watcher.start(self._call_due)
+
+    def _wake(self) -> None:
+        if self.hub.loop is not None:  # A pool's thread destroys its hub when it ends.
+            self._watcher.send()
+
+    def spawn(self, function: Callable[[], object]) -> None:
+        _modules["gevent"].spawn(function)
+
+    def event(self) -> Any:
+        return __import__("gevent.event").event.Event()
+
+
+class _EventletHub(Hub):
+    def __init__(self, hub: Any) -> None:
+        super().__init__(hub)
+        self._reader, self._writer = _socket.socketpair()
+        self._reader.setblocking(False)
+        self._writer.setblocking(False)
+        hub.mark_as_reopened(self._reader.fileno())
+        hub.add(hub.READ, self._reader.fileno(), self._read, lambda *_: None, None)
+
+    def _wake(self) -> None:
+        with suppress(BlockingIOError):
+            self._writer.send(b"\0")
+
+    def _read(self, _: int) -> None:
+        if self.pid == os.getpid():  # A forked child must leave the parent its bytes.
+            with suppress(BlockingIOError):
+                self._reader.recv(4096)
+            self._call_due()
+
+    def spawn(self, function: Callable[[], object]) -> None:
+        _modules["eventlet"].spawn_n(function)
+
+    def event(self) -> Any:
+        return __import__("eventlet.green.threading").green.threading.Event()
+
+
+def current_hub() -> Hub | None:
+    """The hub in which the caller has to wait. None where there is no other greenlet to run, or none may."""
+    if "greenlet" not in _modules:
+        return None
+    kind: type[Hub]
+    if _is_patched_by_eventlet("_thread"):
+        kind, hub = _EventletHub, _modules["eventlet.hubs"].get_hub()
+    elif _is_patched_by_gevent("_thread"):
+        kind, hub = _GeventHub, _modules["gevent"].get_hub()
+    elif (hub := getattr(_modules.get("gevent._hub_local"), "get_hub_if_exists", lambda: None)()) is not None:
+        kind = _GeventHub
+    elif (hub := getattr(getattr(_modules.get("eventlet.hubs"), "_threadlocal", None), "hub", None)) is not None:
+        kind = _EventletHub
+    else:
+        return None
+    if _modules["greenlet"].getcurrent() is getattr(hub, "greenlet", hub):  # as in a signal handler
+        return None
+    ours: Hub | None = getattr(hub, "_zkstore", None)
+    if ours is None or ours.pid != os.getpid():
+        ours = hub._zkstore = kind(hub)
+    return ours
+
+
+class _Thread(threading.Thread):
+    def _delete(self) -> None:
+        with suppress(KeyError):  # A patch that came while the thread ran has changed its ident.
+            super()._delete()  # type: ignore[misc]
+
+
+def start_native_thread(function: Callable[[], object], name: str) -> threading.Thread | None:
+    """Start a thread that does not keep the program from exiting. `threading` knows it unless that is patched."""
+    if is_patched("_thread"):
+        original("_thread", "start_new_thread")(function, ())
+        return None
+    thread = _Thread(target=function, name=name, daemon=may_start_daemons())
+    thread.start()
+    return thread
+
+
+def may_start_daemons() -> bool:
+    """An isolated subinterpreter may not."""
+    return bool(getattr(_modules["_thread"], "daemon_threads_allowed", lambda: True)())

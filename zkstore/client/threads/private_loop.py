@@ -1,0 +1,142 @@
+"""The asyncio loop of a blocking client. A fork does not disturb it, and it uses nothing that is monkey-patched."""
+
+from __future__ import annotations
+
+import _socket
+import asyncio
+import encodings.idna  # noqa: F401 - A child that is forked while a look-up imports it could never import it.
+import logging
+import math
+import selectors
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from zkstore.client.threads import green
+
+T = TypeVar("T")
+
+
+class _PollSelector(selectors.SelectSelector):
+    """A forked child shares an epoll object with its parent and could unregister its sockets; poll has no state.
+
+    The standard library's class for poll is patched by gevent, and deleted by eventlet.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._poll = green.original("select", "poll")()
+        self._in, self._out = green.original("select", "POLLIN"), green.original("select", "POLLOUT")
+        self._keys: dict[int, selectors.SelectorKey] = {}
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        key = super().register(fileobj, events, data)
+        reads, writes = events & selectors.EVENT_READ, events & selectors.EVENT_WRITE
+        self._poll.register(key.fd, (self._in if reads else 0) | (self._out if writes else 0))
+        self._keys[key.fd] = key
+        return key
+
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
+        key = super().unregister(fileobj)
+        self._poll.unregister(key.fd)
+        del self._keys[key.fd]
+        return key
+
+    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        self.unregister(fileobj)
+        return self.register(fileobj, events, data)
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        ready = []
+        for fd, found in self._poll.poll(None if timeout is None else math.ceil(max(timeout, 0) * 1000)):
+            # An error wakes both the reader and the writer.
+            events = (found & ~self._out and selectors.EVENT_READ) | (found & ~self._in and selectors.EVENT_WRITE)
+            ready.append((self._keys[fd], events & self._keys[fd].events))
+        return ready
+
+
+class PrivateLoop(asyncio.SelectorEventLoop):
+    """Attributes:
+    hub: where callbacks and log records go while the program's threads are greenlets.
+    """
+
+    def __init__(self) -> None:
+        self.hub: green.Hub | None = None
+        try:
+            selector: selectors.BaseSelector = _PollSelector()
+        except AttributeError:  # Windows has no poll.
+            selector = selectors.SelectSelector()
+        super().__init__(selector)
+
+    def use_hub(self, hub: green.Hub) -> None:
+        self.hub = hub
+        for name in list(logging.root.manager.loggerDict):
+            if f"{name}.".startswith("zkstore.client."):
+                logging.getLogger(name).addFilter(_log_in_hub)
+
+    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+        """Look up names in a daemon thread. Python waits for asyncio's pool at exit, and shuts it with the main
+        thread, while other threads may still need to reconnect."""
+        future: asyncio.Future[T] = self.create_future()
+
+        def work() -> None:
+            settle: Callable[[], None]
+            try:
+                settle = partial(future.set_result, func(*args))
+            except Exception as error:  # noqa: BLE001 - The task that waits gets it.
+                settle = partial(future.set_exception, error)
+            with suppress(RuntimeError):  # The loop is closed.
+                self.call_soon_threadsafe(lambda: None if future.cancelled() else settle())
+
+        green.start_native_thread(work, "zkstore look-up")
+        return future
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        return await self.run_in_executor(None, partial(green.original("socket", "getaddrinfo"), host, port, **options))
+
+    async def create_connection(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]
+        if host is None or options or not green.is_patched("socket"):
+            return await super().create_connection(factory, host, port, **options)
+        failure = OSError(f"{host} has no address")
+        for family, kind, protocol, _, address in await self.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            try:
+                connected = await self._connect(_socket.socket(family, kind, protocol), address)
+            except OSError as error:
+                failure = error
+            else:
+                return await super().create_connection(factory, sock=connected)
+        raise failure
+
+    async def _connect(self, native: Any, address: Any) -> Any:
+        try:
+            native.setblocking(False)
+            await self.sock_connect(native, address)
+        except BaseException:
+            native.close()
+            raise
+        return native
+
+    def _make_self_pipe(self) -> None:
+        base: Any = super()
+        if not green.is_patched("socket"):
+            base._make_self_pipe()
+            return
+        self._ssock, self._csock = _socket.socketpair()
+        self._ssock.setblocking(False)
+        self._csock.setblocking(False)
+        base._add_reader(self._ssock.fileno(), base._read_from_self)
+
+
+def hub_of_running_loop() -> green.Hub | None:
+    loop = asyncio._get_running_loop()
+    return loop.hub if isinstance(loop, PrivateLoop) else None
+
+
+def _log_in_hub(record: logging.LogRecord) -> bool:
+    """The program's log handlers have locks and sockets that only its greenlets may use."""
+    hub = hub_of_running_loop()
+    if hub is not None:
+        hub.soon(partial(hub.spawn, partial(logging.getLogger(record.name).handle, record)))
+    return hub is None

@@ -1,0 +1,158 @@
+"""How threads and greenlets wait for the client, for how long, and how they are called back."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from time import monotonic
+from typing import Final
+
+from zkstore.client.threads import green
+from zkstore.client.threads.private_loop import hub_of_running_loop
+from zkstore.errors import ConfigError
+
+_GREEN_WAIT_S_MAX: Final = 3600.0
+"""A greenlet always waits with a timeout. Without one, gevent would see nothing that could wake it, and raise."""
+
+log = logging.getLogger("zkstore.client")
+
+_deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
+_native_lock: Final[Callable[[], threading.Lock]] = green.original("_thread", "allocate_lock")
+
+
+def deadline_in(timeout_ms: float | None) -> float | None:
+    """When a wait of this thread must end: after `timeout_ms`, or sooner inside a `time_limit`."""
+    outer = _deadline.get()
+    if timeout_ms is None:
+        return outer
+    if not timeout_ms >= 0:
+        raise ConfigError(f"timeout_ms={timeout_ms}: give 0 or more, or None to wait without a limit")
+    own = monotonic() + timeout_ms / 1000
+    return own if outer is None else min(own, outer)
+
+
+def seconds_until(deadline: float) -> float:
+    """A timeout that locks and threads accept."""
+    return min(max(0.0, deadline - monotonic()), threading.TIMEOUT_MAX)
+
+
+@contextmanager
+def time_limit(timeout_ms: float | None) -> Iterator[None]:
+    """Let calls of this thread raise TimeoutError if they still wait `timeout_ms` from now.
+
+        with client.time_limit(500):
+            data, stat = client.get("/config")
+
+    A write that times out may still happen. Leaving a lock's block or closing the client is not limited.
+    """
+    token = _deadline.set(deadline_in(timeout_ms))
+    try:
+        yield
+    finally:
+        _deadline.reset(token)
+
+
+class ThreadLatch:
+    """A flag that is set once, by any thread. A greenlet that waits for it lets the others run.
+
+    It is cheaper than threading.Event, and Ctrl-C cannot leave its setter stuck.
+    """
+
+    __slots__ = ("_greenlets", "_lock", "is_set")
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._greenlets: list[Callable[[], None]] = []  # what wakes each
+        self._lock = _native_lock()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        if not self.is_set:
+            self.is_set = True
+            self._lock.release()
+            for wake in self._greenlets.copy():
+                wake()
+
+    def wait(self, deadline: float | None) -> bool:
+        """Whether it was set in time."""
+        if self.is_set:
+            return True
+        if (hub := green.current_hub()) is not None:
+            self._wait_in(hub, float("inf") if deadline is None else deadline)
+        elif self._lock.acquire(timeout=-1 if deadline is None else seconds_until(deadline)):
+            self._lock.release()
+        return self.is_set
+
+    def _wait_in(self, hub: green.Hub, deadline: float) -> None:
+        event = hub.event()
+        wake = partial(hub.soon, event.set)
+        try:
+            self._greenlets.append(wake)
+            while not self.is_set and monotonic() < deadline:
+                event.wait(min(seconds_until(deadline), _GREEN_WAIT_S_MAX))
+        finally:
+            self._greenlets.remove(wake)
+
+
+class Bell:
+    """Wakes all who wait for something to change. Take `next` first, then look, then wait for it."""
+
+    def __init__(self) -> None:
+        self.next = ThreadLatch()
+
+    def ring(self) -> None:
+        rung, self.next = self.next, ThreadLatch()
+        rung.set()
+
+
+class Mutex:
+    """A lock that threads and greenlets may share."""
+
+    def __init__(self) -> None:
+        self._lock = _native_lock()
+        self._released = Bell()
+
+    def try_acquire(self) -> bool:
+        return self._lock.acquire(blocking=False)
+
+    def acquire(self, deadline: float | None) -> bool:
+        """Whether the caller got it in time."""
+        while True:
+            released = self._released.next
+            if self.try_acquire():
+                return True
+            if not released.wait(deadline):
+                return False
+
+    def release(self) -> None:
+        self._lock.release()
+        self._released.ring()
+
+
+def in_thread(function: Callable[[], object]) -> None:
+    """Run the user's code in a thread, or a greenlet, that does not keep the program from exiting."""
+    if (hub := hub_of_running_loop()) is not None:
+        hub.soon(partial(hub.spawn, function))
+    elif green.is_patched("_thread") and (hub := green.current_hub()) is not None:
+        hub.spawn(function)
+    else:
+        green.start_native_thread(function, "zkstore callback")
+
+
+def check_callback(given: object) -> None:
+    """Raises TypeError unless it is a plain function. Nobody would await an async one."""
+    if not callable(given) or inspect.iscoroutinefunction(given):
+        raise TypeError(f"give a plain function, without calling it; not {given!r}")
+
+
+def call_back(callback: Callable[..., object], *arguments: object) -> None:
+    """Call the user's function, and log its error, since no caller is there to catch it."""
+    try:
+        callback(*arguments)
+    except (Exception, SystemExit):
+        log.exception("the callback %r failed", callback)

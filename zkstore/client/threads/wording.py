@@ -1,0 +1,49 @@
+"""The async client's docstrings and error messages, as they are true in threads."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, TypeVar
+
+E = TypeVar("E", bound=BaseException)
+
+_FOR_THREADS: Final = tuple(
+    (re.compile(pattern), replacement)
+    for pattern, replacement in (
+        (r"\b(an?) `async with", "a `with"),
+        (r"\basync (with|for|def|function)\b", r"\1"),
+        (r"\ban function\b", "a function"),
+        (r"\bor await (?=\w+\()", "or call "),
+        (r"\bawait ", ""),
+        (r"\banext\(", "next("),
+        (r"\bconnect\(", "connect_blocking("),
+        (r"\bWatch\b", "BlockingWatch"),
+        (r"\btask(s?)\b", r"thread\1"),
+        (r"the body is cancelled(?: once)?,? and the block raises", "the body goes on, and the block's end raises"),
+    )
+)
+_ABOUT_LOOPS: Final = re.compile(r"cancel|trio|asyncio|`await`")
+_SENTENCE: Final = re.compile(r"[A-Z`](?:[^.\n]|\.(?=\S)|\n(?! *\n))*\.(?: |(?=\n)|$)")
+
+
+def for_threads(text: str) -> str:
+    for pattern, replacement in _FOR_THREADS:
+        text = pattern.sub(replacement, text)
+    return text
+
+
+def doc_for_threads(doc: str | None) -> str | None:
+    """A docstring without `await`, and without the sentences that only hold in an event loop."""
+    if doc is None:
+        return None
+    doc = for_threads(doc)
+    if _ABOUT_LOOPS.search(doc):
+        doc = _SENTENCE.sub(lambda sentence: "" if _ABOUT_LOOPS.search(sentence[0]) else sentence[0], doc)
+    return doc
+
+
+def error_for_threads(error: E) -> E:
+    """The same error, whose advice a thread can follow. Only misuse gets advice, and it raises RuntimeError."""
+    if type(error) is RuntimeError and error.args and isinstance(error.args[0], str) and "async with" in error.args[0]:
+        error.args = (for_threads(error.args[0]), *error.args[1:])
+    return error
