@@ -138,7 +138,10 @@ class BlockTwin(Twin[A]):
             raise
         return twin
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def _note_failure(self, value: Any, error: BaseException) -> None:
+        """The body in which `as` got `value` has raised `error`. The loop's task only sees a cancellation."""
+
+    def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
         # Several may be inside. A `with` ends in its frame, but a generator's frame may have moved to another thread.
         # An ExitStack ends in another frame, and perhaps in another thread too.
         frame, thread = sys._getframe(1), threading.get_ident()
@@ -147,6 +150,8 @@ class BlockTwin(Twin[A]):
             raise RuntimeError(f"{self!r} is left, but it was not entered")
         try:
             self._entries.remove(entry)
+            if isinstance(error, BaseException):
+                self._note_failure(entry.block.value(), error)
             entry.block.leave(is_failed=kind is not None)
         except KeyboardInterrupt:
             entry.block.leave(is_failed=True)
