@@ -397,15 +397,32 @@ class Client(Operations):
 
         return LiveService(self.mirror(path), alive_only=alive_only)
 
-    def queue(self, path: str, *, tries_max: int | None = 5, acl: Sequence[Acl] | None = None) -> Queue:
+    def queue(
+        self,
+        path: str,
+        *,
+        tries_max: int | None = 5,
+        retry_delay_ms: float = 1000,
+        retry_delay_ms_max: float = 300_000,
+        acl: Sequence[Acl] | None = None,
+    ) -> Queue:
         """A queue whose items come back unless their consumer finishes them; see `Queue`.
 
-        async with client.queue("/jobs").take() as item:
-            await work(item.data)
+            async with client.queue("/jobs").take() as item:
+                await work(item.data)
+
+        After an error, an item waits for `retry_delay_ms`, and twice as long after each further one.
         """
         from zkstore.client.recipes.queue import Queue
 
-        return Queue(self, path, tries_max=tries_max, acl=self._acl_of(acl))
+        return Queue(
+            self,
+            path,
+            tries_max=tries_max,
+            retry_delay_ms=retry_delay_ms,
+            retry_delay_ms_max=retry_delay_ms_max,
+            acl=self._acl_of(acl),
+        )
 
     def counter(self, path: str, *, acl: Sequence[Acl] | None = None) -> Counter:
         """A whole number to which each addition is applied once; see `Counter`.

@@ -170,8 +170,8 @@ class WatchTable:
 
     def is_abandoned(self, path: bytes, kind: WatchKind = WatchKind.DATA) -> bool:
         """Whether the server watches the data, or the children, of `path` only for receivers that are closed."""
-        watches = self._watches[PathWatch.DATA if kind == WatchKind.DATA else PathWatch.CHILD].get(path)
-        return watches is not None and all(watch.closed for watch in watches)
+        found = [self._watches[each][path] for each in _REMOVED[kind] if path in self._watches[each]]
+        return bool(found) and all(watch.closed for watches in found for watch in watches)
 
     def fail(self, error: ClientError) -> None:
         """End every watch, because the session is gone."""

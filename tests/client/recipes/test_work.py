@@ -18,7 +18,6 @@ from tests.client.recipes.stage import Stage
 from tests.client.recipes.test_lock import both_loops, port, staged  # noqa: F401
 from tests.waiting import until
 from zkstore.client import (
-    OPEN_ACL,
     BarrierBrokenError,
     BlockingHeld,
     Client,
@@ -62,7 +61,7 @@ async def assert_nothing_is_left(stage: Stage, client: Client) -> None:
 
 @both_loops
 async def test_an_item_returns_to_its_place_until_it_is_dead_and_can_be_put_back(stage: Stage) -> None:
-    queue = stage.admin.queue("/q", tries_max=2)
+    queue = stage.admin.queue("/q", tries_max=2, retry_delay_ms=0)
     for data in (b"a", b"b", b"c"):
         await queue.put(data)
     await stage.admin.create("/q/items/foreign")
@@ -150,7 +149,7 @@ async def test_a_consumer_that_lost_its_claim_is_cancelled_and_writes_nothing(st
 
 @one_loop
 async def test_a_write_that_fails_keeps_the_item_in_the_queue(stage: Stage) -> None:
-    queue = stage.admin.queue("/q")
+    queue = stage.admin.queue("/q", retry_delay_ms=0)
     await queue.put(b"a")
     with pytest.raises(BadVersionError):
         async with queue.take() as item:
@@ -174,21 +173,6 @@ async def test_a_take_that_is_cancelled_before_its_body_uses_no_try(stage: Stage
     proxy.is_down = False
     await assert_nothing_is_left(stage, client)
     assert await drain(queue) == [(b"a", 1)]
-
-
-@one_loop
-async def test_a_long_queue_is_listed_once_for_many_takes(stage: Stage) -> None:
-    await stage.admin.ensure_path("/q/items")
-    filling = stage.admin.transaction()
-    for number in range(200):
-        filling.create("/q/items/item-", b"%d" % number, sequential=True)
-    await filling.commit()
-    clients = [await stage.client() for _ in range(2)]
-    for number in range(12):
-        async with clients[number // 3 % 2].queue("/q").take() as item:
-            assert item.data == b"%d" % number
-        if number == 3:
-            await stage.admin.set_acl("/q/items", (OPEN_ACL[0]._replace(perms=30),))  # It cannot be listed any more.
 
 
 # --- counters and barriers ------------------------------------------------------------------------
@@ -327,6 +311,9 @@ async def test_partitions_move_with_growing_fences_as_members_come_and_go(stage:
     [
         (lambda client: client.queue("/q", tries_max=0), "tries_max=0"),
         (lambda client: client.queue("/q").take(timeout_ms=-1), "timeout_ms=-1"),
+        (lambda client: client.queue("/q", retry_delay_ms=-1), "retry_delay_ms=-1"),
+        (lambda client: client.queue("/q", retry_delay_ms="1s"), "retry_delay_ms is a number"),
+        (lambda client: client.queue("/q", retry_delay_ms_max=10), "is above retry_delay_ms_max=10"),
         (lambda client: client.barrier("/"), "never be lifted"),
         (lambda client: client.double_barrier("/d", 2.0), "count is a whole number"),
         (lambda client: client.partitioner("/p", "abc"), "not 'abc'"),

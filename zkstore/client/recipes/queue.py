@@ -1,24 +1,19 @@
 """A queue whose items stay on the server until a consumer has finished them.
 
-    items/item-0000000007             an item; its version counts how often it was claimed
-    items/item-0000000007/unseen-1    claim 1 was cancelled before a body saw the item, and is no try
-    claims/item-0000000007.2          ephemeral: the consumer that claimed it the second time is at work
-    dead/item-0000000007              an item that has used up its tries
-
-One transaction raises an item's version and creates the claim for that version. So a claim's name never comes again,
-and an item is free once the claim for its version is gone.
+`queue_layout` says what it stores, and `queue_search` how a consumer gets an item. Here it is held, and finished or
+returned.
 """
 
 from __future__ import annotations
 
-import re
-import uuid
+import logging
+import math
+import traceback
 from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
-from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
 from weakref import WeakKeyDictionary
 
 import anyio
@@ -28,42 +23,61 @@ from zkstore.client.chroot import child_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_sign_of_loss
 from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_term, retry
-from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
+from zkstore.client.recipes.queue_layout import DEAD_ITEM, Folders, Found, delay_name
+from zkstore.client.recipes.queue_search import Consumer, Search, now_ms
+from zkstore.client.recipes.sequence_numbers import oldest_first
 from zkstore.client.recipes.steps import Site, Ticket, Vigil, clean_up, delete_if_there, seconds_of
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,
     ConfigError,
     LockLostError,
-    NodeExistsError,
+    NoAuthError,
     NoNodeError,
     RequestError,
     SessionLostError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.stat import Stat
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
     from zkstore.client.term import Term
 
-_ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
-_DEAD_ITEM: Final = re.compile(f"{_ITEM.pattern}(?:-{NUMBER})?")
 _DATA_BYTES_MAX: Final = 1_000_000
-_WATCH_CLAIM_AFTER_S: Final = 0.02
-_NAMES_PER_READ: Final = 50
-"""So many names in a listing cost about as much as one request."""
+_ERROR_CHARS_MAX: Final = 2000
+_WATCH_CLAIM_AFTER_S: Final = 0.5
+_UNSEEN_MAX: Final = 100
+_SHORT_NAMES_MAX: Final = 500
+"""A queue of up to so many names is listed anew for each item that returns. In a longer one that would be quadratic."""
+
+_log = logging.getLogger("zkstore.client.queue")
 
 
-class DeadItem(NamedTuple):
-    """An item that has used up its tries.
-
-    for dead in await queue.dead():
-        print(dead.id, dead.data)
-    """
-
+class _IdAndData(NamedTuple):
     id: str
     data: bytes
+
+
+class DeadItem(_IdAndData):
+    """An item that has used up its tries.
+
+        for dead in await queue.dead():
+            print(dead.id, dead.data, dead.error)
+
+    Attributes:
+        error: why its last try failed, as `ValueError: not a number`. It is no part of the tuple, which programs unpack
+            as id and data. It is empty if a consumer of release 0.3.0 moved the item.
+    """
+
+    error: str = ""
+
+    def __new__(cls, id: str, data: bytes, error: str = "") -> Self:
+        item = super().__new__(cls, id, data)
+        item.error = error
+        return item
+
+    def __repr__(self) -> str:
+        return f"DeadItem(id={self.id!r}, data={self.data!r}, error={self.error!r})"
 
 
 class QueueItem(Held):
@@ -80,11 +94,35 @@ class QueueItem(Held):
         tries: how often it has been taken, this time included.
     """
 
-    def __init__(self, term: Term, path: str, znode: str, fence: int, found: _Found) -> None:
+    def __init__(self, term: Term, path: str, znode: str, fence: int, found: Found) -> None:
         super().__init__(term, path, znode, fence)
         self.id = found.name
         self.data = found.data
         self.tries = found.tries + 1
+        self._failure: BaseException | None = None
+        self._is_requeued = False
+        self._requeue_ms: float | None = None
+
+    def requeue(self, *, delay_ms: float | None = None) -> None:
+        """Return the item when the block ends, however it ends, without using a try.
+
+            async with queue.take() as item:
+                if not database.is_up:
+                    item.requeue(delay_ms=5000)
+
+        Other items go first for `delay_ms`, by default the queue's `retry_delay_ms`. Writes of `transaction()` that you
+        have not committed are dropped.
+        """
+        if delay_ms is not None:
+            _check_delay("delay_ms", delay_ms)
+        if self._is_released and not self.is_lost:
+            raise RuntimeError(f"the block of {self.id} has ended; call requeue() inside it")
+        self._is_requeued, self._requeue_ms = True, delay_ms
+
+    def _fail(self, error: BaseException) -> None:
+        """Note what ended the body. A thread's error comes first, and is followed by a cancellation."""
+        if self._failure is None:
+            self._failure = error
 
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the claim on {self.id} of the queue {self.path}: {self._loss}")
@@ -93,34 +131,8 @@ class QueueItem(Held):
         return error
 
 
-class _Found(NamedTuple):
-    """A free item, as it was read."""
-
-    name: str
-    data: bytes
-    version: int
-    unseen: list[str]
-
-    @property
-    def tries(self) -> int:
-        return self.version - len(self.unseen)
-
-
-class _Backlog:
-    """What one client knows of a queue, for all its Queue objects.
-
-    Attributes:
-        names: the last listing, without the items that turned out to be gone. Newer items come after all of these.
-        turn: only one task of the client waits at the server.
-    """
-
-    def __init__(self) -> None:
-        self.names: OrderedDict[str, None] = OrderedDict()
-        self.turn = anyio.Lock()
-
-
-_backlogs: Final[WeakKeyDictionary[RecipeClient, OrderedDict[str, _Backlog]]] = WeakKeyDictionary()
-_BACKLOGS_MAX: Final = 1000
+_consumers: Final[WeakKeyDictionary[RecipeClient, OrderedDict[str, Consumer]]] = WeakKeyDictionary()
+_CONSUMERS_MAX: Final = 1000
 
 
 class Queue(Site):
@@ -131,18 +143,40 @@ class Queue(Site):
         async with queue.take() as item:
             await work(item.data)
 
-    An item that was taken `tries_max` times and never finished goes to the dead items; None sets no limit. Each
-    consumer applies its own limit. `acl` is for all znodes that the queue creates.
+    If a body raises, other items go first for `retry_delay_ms`. The delay doubles with each try, up to
+    `retry_delay_ms_max`. An item that was taken `tries_max` times and never finished goes to the dead items; None sets
+    no limit. Each consumer applies its own limits. `acl` is for all znodes that the queue creates.
     """
 
     def __init__(
-        self, client: RecipeClient, path: str, *, tries_max: int | None = 5, acl: tuple[Acl, ...] = OPEN_ACL
+        self,
+        client: RecipeClient,
+        path: str,
+        *,
+        tries_max: int | None = 5,
+        acl: tuple[Acl, ...] = OPEN_ACL,
+        retry_delay_ms: float = 1000,
+        retry_delay_ms_max: float = 300_000,
     ) -> None:
         super().__init__(client, path, acl)
         if tries_max is not None:
             arguments.check_count("tries_max", tries_max)
+        _check_delay("retry_delay_ms", retry_delay_ms)
+        _check_delay("retry_delay_ms_max", retry_delay_ms_max)
+        if retry_delay_ms > retry_delay_ms_max:
+            raise ConfigError(
+                f"retry_delay_ms={retry_delay_ms} is above retry_delay_ms_max={retry_delay_ms_max}; raise that, too"
+            )
         self.tries_max = tries_max
-        self._items, self._claims, self._dead = (child_of(path, name) for name in ("items", "claims", "dead"))
+        self.retry_delay_ms = retry_delay_ms
+        self.retry_delay_ms_max = retry_delay_ms_max
+        self._folders = Folders.below(path)
+
+    def _is_used_up(self, tries: int) -> bool:
+        return self.tries_max is not None and tries >= self.tries_max
+
+    def _delay_ms_after(self, tries: int) -> float:
+        return min(self.retry_delay_ms * 2.0 ** min(tries - 1, 64), self.retry_delay_ms_max)
 
     async def put(self, data: bytes) -> None:
         """Add an item at the end, exactly once.
@@ -166,13 +200,13 @@ class Queue(Site):
                 transaction.delete(instead_of)
             transaction.create(prefix, data, acl=self._acl, sequential=True)
 
-        prefix = child_of(self._items, "item-")
+        prefix = child_of(self._folders.items, "item-")
         try:
             await ticket.spend(fill)
         except NoNodeError as error:
             if error.path != prefix:
                 raise
-            await self._ensure(ticket.ops, self._items)
+            await self._ensure(ticket.ops, self._folders.items)
             await ticket.spend(fill)
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
@@ -181,9 +215,9 @@ class Queue(Site):
             async with client.queue("/jobs").take() as item:
                 await work(item.data)
 
-        The item returns to its place if the body raises, is cancelled, or its process dies. If you lose the claim, the
-        body is cancelled and the block raises LockLostError. Entering raises TimeoutError after `timeout_ms`; 0 looks
-        once.
+        The item returns to its place if the body is cancelled or its process dies, and after a delay if the body
+        raises. If you lose the claim, the body is cancelled and the block raises LockLostError. Entering raises
+        TimeoutError after `timeout_ms`; 0 waits for no put and for no delay.
         """
         return self._take(seconds_of(timeout_ms))
 
@@ -195,8 +229,10 @@ class Queue(Site):
             self._client.in_background(partial(taking.guard, item))
             with taking.term.relied_on(), item._body:
                 yield item
-                await taking.finish(item)
+                if not item._is_requeued:
+                    await taking.finish(item)
         except Exception as error:
+            item._fail(error)
             if not item.is_lost or not is_sign_of_loss(error) or isinstance(error, LockLostError):
                 raise
             raise item._error() from error
@@ -204,20 +240,20 @@ class Queue(Site):
             undo()
             item._release()
             await taking.end()
-        if not taking.is_finished:
+        if not taking.is_finished and (item.is_lost or not item._is_requeued):
             raise item._error()
 
     async def _wait_for_item(self, limit_s: float) -> tuple[_Taking, QueueItem]:
-        backlogs = _backlogs.setdefault(self._client, OrderedDict())
-        backlog = backlogs[self.path] = backlogs.get(self.path) or _Backlog()
-        backlogs.move_to_end(self.path)
-        if len(backlogs) > _BACKLOGS_MAX:
-            backlogs.popitem(last=False)
+        consumers = _consumers.setdefault(self._client, OrderedDict())
+        consumer = consumers[self.path] = consumers.get(self.path) or Consumer()
+        consumers.move_to_end(self.path)
+        if len(consumers) > _CONSUMERS_MAX:
+            consumers.popitem(last=False)
         # One look needs an answer, and without a server it ends when a session would.
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
-            async with backlog.turn if limit_s else nullcontext():
+            async with consumer.turn if limit_s else nullcontext():
                 while True:
-                    taking = _Taking(self, await self._client.term(), backlog.names)
+                    taking = _Taking(self, await self._client.term(), consumer)
                     try:
                         item = await taking.search(waits=limit_s > 0)
                     except SessionLostError:
@@ -226,25 +262,29 @@ class Queue(Site):
                         await taking.end()
                         raise
                     if item is None:
+                        await taking.end()
                         break
                     return taking, item
         raise self._timeout(f"got no item from {self.path}", limit_s)
 
     async def size(self) -> int:
-        """How many items wait or are being worked on.
+        """How many items wait, are delayed, or are being worked on.
 
         backlog = await client.queue("/jobs").size()
         """
 
         async def read(ops: Operations) -> int:
             await retry(ops.sync)
-            stat = await retry(partial(ops.exists, self._items))
-            return stat.num_children if stat else 0
+            return await self._count(ops)
 
         return await in_any_term(self._client, read)
 
+    async def _count(self, ops: Operations) -> int:
+        stat = await retry(partial(ops.exists, self._folders.items))
+        return stat.num_children if stat else 0
+
     async def dead(self) -> list[DeadItem]:
-        """The items that have used up their tries, the oldest first.
+        """The items that have used up their tries, the oldest first, each with its last error.
 
             dead = await client.queue("/jobs").dead()
 
@@ -253,13 +293,23 @@ class Queue(Site):
 
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
-            found = []
-            for name in oldest_first(await children_or_none(ops, self._dead), _DEAD_ITEM):
+            errors = set(await children_or_none(ops, folders.errors))  # first, so that each one's item is listed
+            names, found = oldest_first(await children_or_none(ops, folders.dead), DEAD_ITEM), []
+            for name in names:
                 with suppress(NoNodeError):
-                    data, _ = await retry(partial(ops.get, child_of(self._dead, name)))
-                    found.append(DeadItem(name, data or b""))
+                    data, stat = await retry(partial(ops.get, child_of(folders.dead, name)))
+                    error = await read_error(ops, name, stat.czxid) if name in errors else ""
+                    found.append(DeadItem(name, data or b"", error))
+            with suppress(NoAuthError):
+                for name in oldest_first(errors - names.keys(), DEAD_ITEM):  # Somebody has deleted only the item.
+                    await delete_if_there(ops, child_of(folders.errors, name))
             return found
 
+        async def read_error(ops: Operations, name: str, czxid: int) -> str:
+            text, stat = await retry(partial(ops.get, child_of(folders.errors, name)))
+            return (text or b"").decode(errors="replace") if stat.czxid == czxid else ""
+
+        folders = self._folders
         return await in_any_term(self._client, read)
 
     async def put_back(self, dead: DeadItem) -> None:
@@ -270,14 +320,17 @@ class Queue(Site):
 
         Raises NoNodeError if it is no longer among the dead items.
         """
-        await self._once(self.path, partial(self._append, _checked(dead).data, child_of(self._dead, dead.id)))
+        await self._once(self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id)))
+        error = child_of(self._folders.errors, dead.id)
+        await clean_up(self._client, partial(in_any_term, self._client, partial(delete_if_there, path=error)))
 
     async def discard(self, dead: DeadItem) -> None:
         """Delete a dead item, if it is still there.
 
         await queue.discard(dead)
         """
-        await in_any_term(self._client, partial(delete_if_there, path=child_of(self._dead, _checked(dead).id)))
+        for folder in (self._folders.dead, self._folders.errors):
+            await in_any_term(self._client, partial(delete_if_there, path=child_of(folder, _checked(dead).id)))
 
 
 def _checked(dead: object) -> DeadItem:
@@ -286,146 +339,44 @@ def _checked(dead: object) -> DeadItem:
     return dead
 
 
-class _Taking:
-    """One `take` within one session: the search, the claim, and the finish or the return."""
+def _check_delay(name: str, given: object) -> None:
+    if not isinstance(given, int | float) or isinstance(given, bool):
+        raise TypeError(f"{name} is a number of milliseconds, not {given!r}")
+    if not 0 <= given < math.inf:
+        raise ConfigError(f"{name}={given}: give 0 for no delay, or a finite number above that")
 
-    def __init__(self, queue: Queue, term: Term, names: OrderedDict[str, None]) -> None:
+
+def _text_of(failure: BaseException | None) -> str:
+    if failure is None:
+        return "its last try was cancelled, or lost its claim"
+    return "".join(traceback.format_exception_only(failure)).strip()[:_ERROR_CHARS_MAX]
+
+
+class _Taking:
+    """One `take` within one session: the search, and the finish or the return."""
+
+    def __init__(self, queue: Queue, term: Term, consumer: Consumer) -> None:
         self.term = term
         self.is_finished = False
         self._queue = queue
+        self._folders = queue._folders
         self._ops = term.client
-        self._names = names
-        self._vigil = Vigil(term.client)
-        self._mark = uuid.uuid4().hex.encode()  # Tasks share a session, so the owner does not tell whose a claim is.
-        self._found: _Found | None = None  # from the moment at which a claim on it may exist
-        self._is_seen = False
+        self._search = Search(queue, term.client, consumer)
+        self._item: QueueItem | None = None
         self._body_over = anyio.Event()
 
-    def _item_path(self, name: str) -> str:
-        return child_of(self._queue._items, name)
-
-    def _claim_path(self, name: str, version: int) -> str:
-        return child_of(self._queue._claims, f"{name}.{version}")
-
-    async def _exists(self, path: str) -> bool:
-        return await retry(partial(self._ops.exists, path)) is not None
-
-    def _is_used_up(self, tries: int) -> bool:
-        return self._queue.tries_max is not None and tries >= self._queue.tries_max
-
-    # --- searching --------------------------------------------------------------------------------
-
     async def search(self, *, waits: bool) -> QueueItem | None:
-        if item := await self._claim_first(await self._list(self._queue._claims)):
-            return item
-        await retry(self._ops.sync)  # This server may not have the latest put yet.
-        is_watching = False
-        while True:
-            claims = await self._list(self._queue._claims, is_watching)
-            names = await self._list(self._queue._items, is_watching)
-            self._names.clear()
-            self._names.update(dict.fromkeys(oldest_first(names, _ITEM)))
-            if item := await self._claim_first(claims):
-                return item
-            if self._names.keys() - {claim.partition(".")[0] for claim in claims}:
-                self._vigil.wake()  # Others were quicker, and more items are left.
-            elif not waits:
-                return None
-            if is_watching:
-                await self._vigil.wait()
-            is_watching = waits
-
-    async def _list(self, path: str, is_watching: bool = False) -> list[str]:
-        if not is_watching:
-            return await children_or_none(self._ops, path)
-        while (names := await self._vigil.children(path)) is None:
-            await self._queue._ensure(self._ops, path)
-        return names
-
-    async def _claim_first(self, claims: list[str]) -> QueueItem | None:
-        """Claim the first free item of the last listing. None if there is none, or a new listing is cheaper."""
-        taken = {claim.partition(".")[0] for claim in claims}
-        count = 1
-        while names := list(islice((name for name in self._names if name not in taken), count)):
-            # Other consumers have finished some of them. Ask about more and more at once to get past those.
-            if count > 1:
-                listings = await retry(partial(self._ops.children_of, [self._item_path(name) for name in names]))
-                for name, listing in zip(names, listings, strict=True):
-                    if isinstance(listing, NoNodeError):
-                        self._names.pop(name, None)
-            for name in names:
-                if name in self._names and (item := await self._try(name)):
-                    return item
-                taken.add(name)
-            count *= 4
-            if count > 16 + len(self._names) // _NAMES_PER_READ:
-                break
-        return None
-
-    async def _try(self, name: str) -> QueueItem | None:
-        path = self._item_path(name)
-        try:
-            data, stat = await retry(partial(self._ops.get, path))
-        except NoNodeError:
-            self._names.pop(name, None)
-            return None
-        if stat.version and await self._exists(self._claim_path(name, stat.version)):
-            return None
-        # The last claim may have left a mark since the item was read.
-        found = _Found(name, data or b"", stat.version, await children_or_none(self._ops, path) if stat.version else [])
-        if self._is_used_up(found.tries):
-            await self._bury(found, found.version)
-            return None
-        self._found = found
-        fence = await self._claim(found)
-        if fence is None:
-            self._found = None
-            return None
-        self._is_seen = True
-        return QueueItem(self.term, self._queue.path, self._claim_path(name, found.version + 1), fence, found)
-
-    async def _claim(self, found: _Found) -> int | None:
-        """The fence, or None if another consumer was quicker. It is safe to call twice."""
-        claim = self._claim_path(found.name, found.version + 1)
-        transaction = self._ops.transaction().set(self._item_path(found.name), found.data, version=found.version)
-        transaction.create(claim, self._mark, acl=self._queue._acl, ephemeral=True)
-        try:
-            stat, _ = await retry(transaction.commit)
-        except NoNodeError as error:
-            if error.path != claim:
-                return None
-            await self._queue._ensure(self._ops, self._queue._claims)
-            return await self._claim(found)
-        except (BadVersionError, NodeExistsError):
-            with suppress(NoNodeError):
-                mark, stat = await retry(partial(self._ops.get, claim))
-                if mark == self._mark:  # An answer was lost.
-                    return stat.czxid
-            return None
-        assert isinstance(stat, Stat)
-        return stat.mzxid
-
-    def _remove(self, transaction: Transaction, found: _Found, version: int) -> Transaction:
-        path = self._item_path(found.name)
-        for name in found.unseen:
-            transaction.delete(child_of(path, name))
-        return transaction.delete(path, version=version)
-
-    async def _bury(self, found: _Found, version: int) -> None:
-        queue = self._queue
-        await queue._ensure(self._ops, queue._dead)
-        path = child_of(queue._dead, found.name)
-        is_taken = await self._exists(path)  # Numbers begin anew if `items` is deleted.
-        transaction = self._remove(self._ops.transaction(), found, version)
-        transaction.create(f"{path}-" if is_taken else path, found.data, acl=queue._acl, sequential=is_taken)
-        with suppress(NoNodeError, BadVersionError):  # Another consumer was quicker, or an answer was lost.
-            await retry(transaction.commit)
-
-    # --- holding and ending -----------------------------------------------------------------------
+        if (fence := await self._search.run(waits=waits)) is not None:
+            found = self._search.found
+            assert found is not None
+            self._item = QueueItem(
+                self.term, self._queue.path, child_of(self._folders.claims, found.claim), fence, found
+            )
+        return self._item
 
     async def guard(self, item: QueueItem) -> None:
         """Cancel the body if somebody deletes the claim. A short body needs no watch, since its finish would fail."""
-        await self._vigil.end()
+        await self._search.end()
         with anyio.move_on_after(_WATCH_CLAIM_AFTER_S):
             await self._body_over.wait()
         vigil = Vigil(self._ops)
@@ -437,18 +388,18 @@ class _Taking:
                 return
 
     async def finish(self, item: QueueItem) -> None:
-        found = self._found
+        found = self._search.found
         assert found is not None
 
         def fill(transaction: Transaction) -> None:
-            self._remove(transaction, found, found.version + 1)
+            self._search.remove(transaction, found, found.stat.version + 1)
             for writes in item._uncommitted:
                 transaction._ops += writes._ops
                 transaction._paths += writes._paths
 
         item.check()
         self._body_over.set()
-        ticket, path = Ticket(self._ops, item.znode), self._item_path(item.id)
+        ticket, path = Ticket(self._ops, item.znode), child_of(self._folders.items, item.id)
         item._unanswered_commits += 1
         try:
             await ticket.spend(fill)
@@ -459,12 +410,11 @@ class _Taking:
             item._lose(f"{error.path} was deleted or changed")
             return
         # After a lost answer the claim may also be gone because somebody deleted it.
-        if ticket.was_inferred and await self._exists(path):
+        if ticket.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
             item._unanswered_commits -= 1
             item._lose_with_znode()
             return
         self.is_finished = True
-        self._names.pop(item.id, None)
 
     async def end(self) -> None:
         self._body_over.set()
@@ -472,21 +422,53 @@ class _Taking:
             await clean_up(self._queue._client, self._give_back)
 
     async def _give_back(self) -> None:
-        found = self._found
-        if not self._is_seen:
-            await self._vigil.end()
-        if found is None:
-            return
-        version = found.version + 1
-        claim = self._claim_path(found.name, version)
-        if not self._is_seen:
-            if await self._claim(found) is None:
-                return
-            unseen = child_of(self._item_path(found.name), f"unseen-{version}")
-            with suppress(NoNodeError):
-                await retry(self._ops.transaction().delete(claim).create(unseen, acl=self._queue._acl).commit)
+        queue, search, item, found = self._queue, self._search, self._item, self._search.found
+        if item is None:
+            try:
+                if found is None or await search.send_claim() is None:
+                    return
+            finally:
+                await search.end()
+        assert found is not None
         try:
-            if self._is_seen and self._is_used_up(found.tries + 1):
-                await self._bury(found, version)
+            if item is None:
+                await self._return(found, 0, is_try=False)
+            elif item._is_requeued:
+                delay_ms = queue.retry_delay_ms if item._requeue_ms is None else item._requeue_ms
+                await self._return(found, delay_ms, is_try=False)
+            elif queue._is_used_up(item.tries):
+                await search.bury(found, found.stat.version + 1, _text_of(item._failure), item._failure)
+            elif isinstance(item._failure, Exception):
+                delay_ms, text = queue._delay_ms_after(item.tries), _text_of(item._failure)
+                _log.info(
+                    "try %d of %s of the queue %s failed, and it waits %.0f ms: %s",
+                    item.tries,
+                    item.id,
+                    queue.path,
+                    delay_ms,
+                    text,
+                )
+                await self._return(found, delay_ms, is_try=True)
+            else:
+                await self._return(found, 0, is_try=True)
         finally:
-            await delete_if_there(self._ops, claim)
+            await delete_if_there(self._ops, child_of(self._folders.claims, found.claim))
+
+    async def _return(self, found: Found, delay_ms: float, *, is_try: bool) -> None:
+        """End the claim, unless it is lost."""
+        folders, acl, cursor = self._folders, self._queue._acl, self._search.cursor
+        transaction = self._ops.transaction().delete(child_of(folders.claims, found.claim))
+        delay = child_of(folders.delays, delay_name(found, now_ms(), delay_ms))
+        if delay_ms:
+            transaction.create(delay, acl=acl)
+        if not is_try:
+            path, unseen = child_of(folders.items, found.name), f"unseen-{found.stat.version + 1}"
+            if len(found.unseen) >= _UNSEEN_MAX:  # Or an item that is requeued for days would outgrow a transaction.
+                unseen += f".{found.unseen_count + 1}"
+                for name in found.unseen:
+                    transaction.delete(child_of(path, name))
+            transaction.create(child_of(path, unseen), acl=acl)
+        if cursor is None or cursor.size <= _SHORT_NAMES_MAX:
+            transaction.set(folders.waiting, b"")
+        with suppress(NoNodeError):
+            await self._search.commit(transaction, {delay: folders.delays, folders.waiting: folders.waiting})

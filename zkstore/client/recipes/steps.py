@@ -161,6 +161,14 @@ class Vigil:
         """None if the znode is missing; then nothing is watched."""
         return await self._read(self._ops.children, path, WatchKind.CHILDREN)
 
+    async def children_and_stat(self, path: str) -> tuple[list[str], Stat] | None:
+        """None if the znode is missing; then nothing is watched."""
+        return await self._read(self._ops.children_and_stat, path, WatchKind.CHILDREN)
+
+    async def exists(self, path: str) -> Stat | None:
+        """A znode that is missing is watched, too."""
+        return await self._read(self._ops.exists, path, WatchKind.DATA)
+
     async def get(self, path: str) -> tuple[bytes | None, Stat] | None:
         """None if the znode is missing; then nothing is watched."""
         return await self._read(self._ops.get, path, WatchKind.DATA)
@@ -182,13 +190,23 @@ class Vigil:
     def is_watching(self) -> bool:
         return not all(lookout.closed for lookout in self._lookouts.values())
 
+    def watches(self, path: str, kind: WatchKind = WatchKind.DATA) -> bool:
+        """Whether that watch is set and has not fired."""
+        return (path, kind) in self._lookouts and not self._lookouts[path, kind].closed
+
+    async def drop(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
+        """Remove one watch, unless it has fired."""
+        if (path, kind) in self._lookouts:
+            self._lookouts[path, kind].closed = True
+            await self._ops._drop_abandoned_watch(path, kind)
+            self._lookouts.pop((path, kind), None)
+
     async def end(self) -> None:
         """Remove the watches that have not fired."""
         if self._is_reading:
             await retry(self._ops.sync)  # A cancelled read sets its watch when its answer comes.
-        for (path, kind), lookout in self._lookouts.items():
-            lookout.closed = True
-            await self._ops._drop_abandoned_watch(path, kind)
+        for path, kind in list(self._lookouts):
+            await self.drop(path, kind)
 
 
 async def clean_up(client: RecipeClient, function: Callable[[], Awaitable[object]]) -> None:

@@ -19,7 +19,7 @@ from collections.abc import (
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, NoReturn, Self, TypeVar
+from typing import Any, NoReturn, Self, TypeVar, cast
 
 import anyio
 
@@ -413,11 +413,19 @@ class BlockingQueueItem(BlockingHeld):
     id = Shown[str]()
     data = Shown[bytes]()
     tries = Shown[int]()
+    requeue = asks(QueueItem.requeue)
 
 
 class _BlockingTake(BlockTwin[AbstractAsyncContextManager[QueueItem]]):
     def __enter__(self) -> BlockingQueueItem:
-        return self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
+        twin = self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
+        self._item = cast("QueueItem", twin._inner)
+        return twin
+
+    def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
+        if isinstance(error, BaseException):  # The loop's task only sees a cancellation.
+            self._item._fail(error)
+        super().__exit__(kind)
 
 
 class BlockingQueue(Twin[Queue]):
@@ -425,6 +433,8 @@ class BlockingQueue(Twin[Queue]):
 
     path = Shown[str]()
     tries_max = Shown[int | None]()
+    retry_delay_ms = Shown[float]()
+    retry_delay_ms_max = Shown[float]()
     put = waits(Queue.put)
     take = gives(Queue.take, _BlockingTake)
     size = waits(Queue.size)

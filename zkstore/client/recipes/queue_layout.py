@@ -1,0 +1,177 @@
+"""What a queue stores below its path. Nothing here does I/O.
+
+    items/item-0000000007               an item; its version counts how often it was claimed
+    items/item-0000000007/unseen-1      claim 1 is no try: no body saw the item, or the body requeued it
+    claims/item-0000000007.2            ephemeral: the consumer that claimed it the second time is at work
+    delays/item-0000000007.2.<at>.<ms>  claim 2 ended at that time, and the item is not to be taken for so long
+    dead/item-0000000007                an item that has used up its tries
+    errors/item-0000000007              why its last try failed
+    waiting                             its data is the `Cursor`
+    waiting/waiter-0000000012           ephemeral: a consumer that waits in line
+
+One transaction raises an item's version and creates the claim for that version. So a claim's name never comes again,
+and an item is free once the claim for its version is gone. That alone keeps two consumers from one item. The cursor and
+the line only save requests. Release 0.3.0 knows only `items`, `claims` and `dead`, and can share a queue.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
+from typing import Final, NamedTuple
+
+from zkstore.client.chroot import child_of
+from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
+from zkstore.model.stat import Stat, wrap32
+
+ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
+DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")
+
+CURSOR_MS = 2000
+"""For so long a cursor is trusted. It does not show the item of a consumer that has died since the listing."""
+
+_MS_PER_NAME: Final = 0.2  # Long queues are listed less often, so that listing takes a small share of the time.
+_RANGES_MAX: Final = 200
+_DELAY: Final = re.compile(rf"(?P<item>item-{NUMBER})\.-?[0-9]+\.(?P<since_ms>[0-9]+)\.(?P<delay_ms>[0-9]+)")
+_UNSEEN_SUM: Final = re.compile(r"unseen-[0-9]+\.(?P<count>[0-9]+)")
+
+
+class Folders(NamedTuple):
+    """The paths of a queue's children."""
+
+    items: str
+    claims: str
+    delays: str
+    dead: str
+    errors: str
+    waiting: str
+
+    @classmethod
+    def below(cls, path: str) -> Folders:
+        return cls(*(child_of(path, name) for name in cls._fields))
+
+
+class Found(NamedTuple):
+    """A free item as it was read, with the names of its children."""
+
+    name: str
+    data: bytes
+    stat: Stat
+    unseen: list[str]
+
+    @property
+    def unseen_count(self) -> int:
+        """How many of its claims were no tries. A child `unseen-V.N` stands for N of them."""
+        return sum(int(match["count"]) if (match := _UNSEEN_SUM.fullmatch(name)) else 1 for name in self.unseen)
+
+    @property
+    def tries(self) -> int:
+        return self.stat.version - self.unseen_count
+
+    @property
+    def claim(self) -> str:
+        """The name of its next claim."""
+        return f"{self.name}.{self.stat.version + 1}"
+
+
+def item_name(number: int) -> str:
+    """The name that a server gives to the item with this sequence number."""
+    return f"item-{number:010d}"
+
+
+def time_left_ms(since_ms: int, length_ms: int, now_ms: int) -> int:
+    """What is left of a time that began by another machine's clock. A wrong clock can at most double it."""
+    return since_ms + length_ms - now_ms if abs(now_ms - since_ms) < length_ms else 0
+
+
+def delay_name(found: Found, now_ms: int, delay_ms: float) -> str:
+    """The name of the znode that keeps an item back after its next claim."""
+    return f"{found.claim}.{now_ms}.{math.ceil(delay_ms)}"
+
+
+def read_delays(names: Iterable[str], now_ms: int) -> tuple[dict[str, int], list[str]]:
+    """The milliseconds that are left for each delayed item, and the names of the delays that are over."""
+    left: dict[str, int] = {}
+    over = []
+    for match in filter(None, map(_DELAY.fullmatch, names)):
+        if left_ms := time_left_ms(int(match["since_ms"]), int(match["delay_ms"]), now_ms):
+            left[match["item"]] = left_ms
+        else:
+            over.append(match[0])
+    return left, over
+
+
+@dataclass
+class Cursor:
+    """Where the free items are: one consumer's listing, without what was claimed since. Each claim stores it.
+
+    Attributes:
+        free: the first and the last number of each run of free items, the oldest first.
+        next: the number of the next item to be put after those; None if more are free than `free` tells.
+        size: how many names the listing had.
+        claims_zxid: the last change of the claims that the listing showed.
+        waiter: the first in line, if that one stored it.
+    """
+
+    free: list[list[int]]
+    next: int | None
+    size: int
+    claims_zxid: int
+    since_ms: int
+    length_ms: int
+    waiter: str = ""
+
+    @classmethod
+    def of(
+        cls, names: list[str], stat: Stat, claimed: set[str], claims_zxid: int, delays: dict[str, int], now_ms: int
+    ) -> Cursor:
+        """From the children and the Stat of `items`, the names of the claimed items, and what `read_delays` gave."""
+        numbers = oldest_first(names, ITEM)
+        free: list[list[int]] = []
+        for name, number in numbers.items():
+            if name not in claimed and name not in delays:
+                if free and free[-1][1] + 1 == number:
+                    free[-1][1] = number
+                else:
+                    free.append([number, number])
+        created = (stat.cversion + stat.num_children) // 2  # `cversion` counts creates and deletes.
+        newest = next(reversed(numbers.values()), 0)
+        following = wrap32(newest + steps(newest, created)) if len(free) <= _RANGES_MAX else None
+        size = len(names) + len(delays)
+        length_ms = max(min([CURSOR_MS, *delays.values()]), int(size * _MS_PER_NAME))
+        return cls(free[:_RANGES_MAX], following, size, claims_zxid, now_ms, length_ms)
+
+    @classmethod
+    def decode(cls, data: bytes | None) -> Cursor | None:
+        """None unless the data is a cursor."""
+        try:
+            cursor = cls(**json.loads(data or b""))
+            numbers = [number for first, last in cursor.free for number in (first, last)]
+        except (ValueError, TypeError, RecursionError):
+            return None
+        numbers += [cursor.size, cursor.claims_zxid, cursor.since_ms, cursor.length_ms]
+        return cursor if all(type(each) is int for each in numbers) and isinstance(cursor.next, int | None) else None
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self), separators=(",", ":")).encode()
+
+    def left_ms(self, now_ms: int) -> int:
+        """For how long it may still be trusted."""
+        return time_left_ms(self.since_ms, self.length_ms, now_ms)
+
+    @property
+    def first(self) -> int | None:
+        """The number of the item to try first. It may not be put yet."""
+        return self.free[0][0] if self.free else self.next
+
+    def advance(self) -> None:
+        """Pass the first item."""
+        if not self.free:
+            self.next = None if self.next is None else wrap32(self.next + 1)
+        elif self.free[0][0] < self.free[0][1]:
+            self.free[0][0] += 1
+        else:
+            del self.free[0]

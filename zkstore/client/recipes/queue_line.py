@@ -1,0 +1,97 @@
+"""The line in which a queue's consumers wait, so that only the first one looks for items.
+
+Unlike a lock's line it guards nothing. So it costs fewer requests, and a waiter may remove those ahead that are stuck.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final
+
+from zkstore.client.chroot import child_of
+from zkstore.client.recipes.protected import children_or_none, retry
+from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
+from zkstore.client.recipes.steps import delete_if_there
+from zkstore.errors import NoNodeError
+from zkstore.model.acl import Acl
+
+if TYPE_CHECKING:
+    from zkstore.client.operations import Operations
+
+_PREFIX: Final = "waiter-"
+_WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")
+
+
+class Waiter:
+    """One place in the line at `parent`. Its name has no GUID, so that the next one can tell it without a listing.
+
+    Attributes:
+        name: of its znode; empty while it is not in line.
+    """
+
+    def __init__(self, ops: Operations, parent: str, mark: bytes, acl: tuple[Acl, ...]) -> None:
+        self.name = ""
+        self._ops = ops
+        self._parent = parent
+        self._mark = mark
+        self._acl = acl
+        self._is_in_doubt = False
+
+    @property
+    def path(self) -> str:
+        return child_of(self._parent, self.name)
+
+    async def join(self, make_parent: Callable[[], Awaitable[None]]) -> str:
+        """Stand at the end of the line. Returns the name of the one who came last before, and may be gone."""
+
+        async def attempt() -> None:
+            await self._search()
+            if not self.name:
+                self._is_in_doubt = True
+                with suppress(NoNodeError):
+                    prefix = child_of(self._parent, _PREFIX)
+                    path = await self._ops.create(prefix, self._mark, acl=self._acl, ephemeral=True, sequential=True)
+                    self.name = path.rpartition("/")[2]
+                self._is_in_doubt = False
+
+        self.name = ""
+        await retry(attempt)
+        while not self.name:
+            await make_parent()
+            await retry(attempt)
+        return f"{_PREFIX}{int(self.name.removeprefix(_PREFIX)) - 1:010d}"
+
+    async def _search(self) -> None:
+        """Find out what became of a create that got no answer."""
+        if not self._is_in_doubt:
+            return
+        await self._ops.sync()  # This server may lag behind the one that took the create.
+        for name in reversed(await self._line()):
+            with suppress(NoNodeError):
+                if (await self._ops.get(child_of(self._parent, name)))[0] == self._mark:
+                    self.name = name
+                    break
+        self._is_in_doubt = False
+
+    async def _line(self) -> list[str]:
+        return list(oldest_first(await children_or_none(self._ops, self._parent), _WAITER))
+
+    async def ahead(self) -> list[str] | None:
+        """The names of those ahead, the first one first. None if this waiter was removed."""
+        line = await self._line()
+        return list(takewhile(self.name.__ne__, line)) if self.name in line else None
+
+    async def overtake(self) -> None:
+        """Remove all who are ahead. Each that lives sees the one before it go, and lines up again."""
+        for name in reversed(await self.ahead() or []):
+            await delete_if_there(self._ops, child_of(self._parent, name))
+
+    async def leave(self) -> None:
+        """Delete its znode, if it has one."""
+        await retry(self._search)
+        if self.name:
+            await delete_if_there(self._ops, self.path)
+            self.name = ""

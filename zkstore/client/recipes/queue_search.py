@@ -1,0 +1,412 @@
+"""How a consumer finds the oldest free item of a queue and claims it. `queue_layout` names the znodes.
+
+A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was quicker, it
+waits in line, where only the first one tries. So an item costs a few requests, however many consumers and items there
+are. Whoever finds the cursor out of date lists the queue, and its claim stores the new cursor for all.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import random
+import time
+import uuid
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import anyio
+
+from zkstore.client.chroot import child_of
+from zkstore.client.recipes.protected import children_or_none, retry
+from zkstore.client.recipes.queue_layout import Cursor, Found, item_name, read_delays
+from zkstore.client.recipes.queue_line import Waiter
+from zkstore.client.recipes.steps import Vigil, delete_if_there
+from zkstore.client.transaction import Transaction, in_parts
+from zkstore.errors import BadVersionError, NodeExistsError, NoNodeError, RequestError
+from zkstore.model.stat import Stat
+from zkstore.model.watches import WatchKind
+
+if TYPE_CHECKING:
+    from zkstore.client.operations import Operations
+    from zkstore.client.recipes.queue import Queue
+
+STUCK_S = 1.0
+"""A line counts as stuck if it leaves the oldest free item alone for so long. Its first one may have been killed."""
+CHECK_IDLE_S = 4.0
+CHECK_BUSY_S = 0.5
+"""About so often one waiter of the whole line checks for that."""
+
+_MISSES_MAX: Final = 16
+_NAMES_PER_READ: Final = 50
+"""So many names in a listing cost about as much as one request."""
+_DELETES_AT_ONCE: Final = 1000
+_NO_ERROR: Final = "no error was reported: its last consumer died, lost its claim, or allows more tries"
+
+_log = logging.getLogger("zkstore.client.queue")
+
+
+def now_ms() -> int:
+    """The time that cursors and delays are stored with."""
+    return time.time_ns() // 1_000_000
+
+
+class Consumer:
+    """What one client has learnt of a queue by its last take, for all its Queue objects.
+
+    Attributes:
+        turn: only one task of the client waits at the server.
+        had_company: others stood in line, too.
+        was_idle: it had to wait for its item to come.
+        line_length: how many stood in line.
+    """
+
+    def __init__(self) -> None:
+        self.turn = anyio.Lock()
+        self.had_company = self.was_idle = False
+        self.line_length = 1
+
+
+class Search:
+    """One search for an item, within one session.
+
+    Attributes:
+        found: the item, from the moment at which a claim on it may exist.
+        cursor: as that claim stores it.
+    """
+
+    def __init__(self, queue: Queue, ops: Operations, consumer: Consumer) -> None:
+        self.found: Found | None = None
+        self.cursor: Cursor | None = None
+        self._queue = queue
+        self._folders = queue._folders
+        self._ops = ops
+        self._consumer = consumer
+        self._mark = uuid.uuid4().hex.encode()  # Tasks share a session, so the owner does not tell whose a znode is.
+        self._waiter = Waiter(ops, self._folders.waiting, self._mark, queue._acl)
+        self._vigil = Vigil(ops)
+        self._is_first = False
+        self._look_at_s = math.inf
+        self._awaited = ""  # the path of the item that is watched for
+        self._sends = 0
+
+    async def run(self, *, waits: bool) -> int | None:
+        """Claim an item, and return the claim's fence. Unless it `waits`, it returns None if no item is free."""
+        consumer, now_s = self._consumer, anyio.current_time()
+        if waits:  # Neither the line nor an old cursor may keep it from a free item until its time is over.
+            self._look_at_s = (now_s + anyio.current_effective_deadline()) / 2
+        was_idle, had_company = consumer.was_idle, consumer.had_company
+        consumer.was_idle = consumer.had_company = False  # So it stays if no item comes.
+        if not ((was_idle or had_company) if waits else (had_company and not was_idle)):
+            cursor = (await self._read_cursor())[0]
+            found = await (self._first_free(cursor) if cursor and waits else self._peek(cursor, syncs=not waits))
+            if found is not None and (fence := await self._claim(found)) is not None:
+                return fence
+            if not waits and (found is None or await self._peek(self.cursor, syncs=True) is None):
+                return None
+            was_idle = found is None
+        had_company, fence = await self._wait_in_line(waits=waits, is_idle=was_idle, expects_company=had_company)
+        was_idle = False
+        if self._is_first:
+            was_idle, fence = await self._wait_for_item() if waits else (False, await self._race(self.cursor))
+        if fence is not None:
+            consumer.was_idle, consumer.had_company = was_idle, had_company
+        return fence
+
+    async def end(self) -> None:
+        """Leave the line, and remove the watches."""
+        await self._waiter.leave()
+        await self._vigil.end()
+
+    # --- in line ----------------------------------------------------------------------------------
+
+    async def _wait_in_line(self, *, waits: bool, is_idle: bool, expects_company: bool) -> tuple[bool, int | None]:
+        """Wait to be the first, unless a look of its own decides before. Says if others wait, and gives any fence."""
+        consumer, waiter, waiting = self._consumer, self._waiter, self._folders.waiting
+        join = partial(waiter.join, partial(self._queue._ensure, self._ops, waiting))
+        before, had_company = await join(), False
+        while True:
+            path = child_of(waiting, before)
+            if expects_company and await self._vigil.get(path) is not None:
+                had_company = True
+                while not await self._wait_behind(path, self._patience_s(waits=waits, is_idle=is_idle)):
+                    if anyio.current_time() >= self._look_at_s:
+                        self._look_at_s = math.inf
+                        if (fence := await self._race((await self._read_cursor())[0])) is not None:
+                            return True, fence
+                    elif not await self._check_line(path, syncs=not waits) and not waits:
+                        return True, None
+            self.cursor, stat, stored_by = await self._read_cursor(is_watching=waits)
+            consumer.line_length = max(1, stat.num_children if stat else 0)
+            ahead = [] if stored_by == before or consumer.line_length == 1 else await waiter.ahead()
+            if ahead == []:
+                self._is_first = True
+                return had_company or consumer.line_length > 1, None
+            before, expects_company = await join() if ahead is None else ahead[-1], True
+
+    def _patience_s(self, *, waits: bool, is_idle: bool) -> float:
+        if not waits:
+            return STUCK_S
+        spread_s = self._consumer.line_length * (CHECK_IDLE_S if is_idle else CHECK_BUSY_S)
+        return min(STUCK_S + random.uniform(0, spread_s), self._look_at_s - anyio.current_time())
+
+    async def _wait_behind(self, path: str, patience_s: float) -> bool:
+        """False if the waiter at `path` has not moved in that time."""
+        with anyio.move_on_after(patience_s):
+            while self._vigil.watches(path):
+                await self._vigil.wait()
+        return not self._vigil.watches(path)
+
+    async def _check_line(self, path: str, *, syncs: bool) -> bool:
+        """Overtake those ahead if they are stuck. False if no item is free."""
+        if not syncs and not await self._queue._count(self._ops):
+            return False
+        found = await self._peek((await self._read_cursor())[0], syncs=syncs)
+        if found is not None and not await self._wait_behind(path, STUCK_S):
+            stat = await retry(partial(self._ops.exists, self._item_path(found.name)))
+            if stat is not None and stat.version == found.stat.version:
+                _log.info("the consumers ahead leave %s of %s alone; passing them", found.name, self._queue.path)
+                await self._waiter.overtake()
+        return found is not None
+
+    async def _wait_for_item(self) -> tuple[bool, int]:
+        """As the first in line: claim the next free item. Says if it had to wait, and gives the fence."""
+        vigil, folders, cursor = self._vigil, self._folders, self.cursor
+        has_waited = False
+        while True:
+            if cursor is None or cursor.first is None:
+                cursor = await self._list(is_watching=True)
+                if not cursor.size:  # Nothing can come back, so only a put matters, and the cursor stays right.
+                    while vigil.watches(folders.items, WatchKind.CHILDREN):
+                        await vigil.wait()
+                    has_waited, cursor.since_ms = True, now_ms()
+                    if (found := await self._first_free(cursor)) is None:
+                        cursor = None
+                    elif (fence := await self._claim(found)) is not None:
+                        return True, fence
+                    continue
+            if not cursor.free:
+                path = self._item_path(item_name(cursor.next or 0))
+                if await vigil.exists(path) is None:
+                    has_waited = True
+                    if not await self._wait_for_put(path, cursor):
+                        cursor = (await self._read_cursor(is_watching=True))[0] if self._is_cursor_changed else None
+                        continue
+            if (found := await self._first_free(cursor)) is None:
+                cursor = None
+            elif (fence := await self._claim(found)) is not None:
+                return has_waited, fence
+
+    @property
+    def _is_cursor_changed(self) -> bool:
+        return not self._vigil.watches(self._folders.waiting)
+
+    async def _wait_for_put(self, path: str, cursor: Cursor) -> bool:
+        """Wait for the item at `path`. False if the cursor is out of date first."""
+        vigil = self._vigil
+        if self._awaited not in ("", path):
+            await vigil.drop(self._awaited)
+        self._awaited = path
+        with anyio.move_on_after(min(cursor.left_ms(now_ms()) / 1000, self._look_at_s - anyio.current_time())):
+            while vigil.watches(path) and not self._is_cursor_changed:
+                await vigil.wait()
+        if anyio.current_time() >= self._look_at_s:
+            self._look_at_s = math.inf
+        return not vigil.watches(path)
+
+    # --- finding ----------------------------------------------------------------------------------
+
+    def _item_path(self, name: str) -> str:
+        return child_of(self._folders.items, name)
+
+    async def _read_cursor(self, *, is_watching: bool = False) -> tuple[Cursor | None, Stat | None, str]:
+        """The cursor unless it is out of date, the Stat of its znode, and the waiter that stored it."""
+        path, read = self._folders.waiting, None
+        if is_watching:
+            while (read := await self._vigil.get(path)) is None:
+                await self._queue._ensure(self._ops, path)
+        else:
+            with suppress(NoNodeError):
+                read = await retry(partial(self._ops.get, path))
+        data, stat = read or (None, None)
+        if (cursor := Cursor.decode(data)) is None:
+            return None, stat, ""
+        return cursor if cursor.left_ms(now_ms()) else None, stat, cursor.waiter
+
+    async def _race(self, cursor: Cursor | None) -> int | None:
+        """Try one free item after the other. None if there is none."""
+        while (found := await self._peek(cursor, syncs=True)) is not None:
+            if (fence := await self._claim(found)) is not None:
+                return fence
+            cursor = self.cursor
+        return None
+
+    async def _peek(self, cursor: Cursor | None, *, syncs: bool) -> Found | None:
+        """The oldest free item. Only a listing can say that there is none."""
+        if cursor is not None and (found := await self._first_free(cursor)) is not None:
+            return found
+        if syncs:
+            await retry(self._ops.sync)  # This server may not have the latest put yet.
+        while (cursor := await self._list()).free:
+            if (found := await self._first_free(cursor)) is not None or cursor.next is not None:
+                return found
+        return None
+
+    async def _list(self, *, is_watching: bool = False) -> Cursor:
+        """A new cursor. Delays are read after claims, because one transaction ends a claim and begins its delay."""
+        ops, folders = self._ops, self._folders
+        if is_watching:
+            while (items := await self._vigil.children_and_stat(folders.items)) is None:
+                await self._queue._ensure(ops, folders.items)
+        elif (items := await self._children_and_stat(folders.items)) is None:
+            return Cursor([], 0, 0, 0, now_ms(), 0)
+        claimed, claims_zxid, delays = set[str](), 0, dict[str, int]()
+        if items[0] and (claims := await self._children_and_stat(folders.claims)) is not None:
+            claimed, claims_zxid = {claim.partition(".")[0] for claim in claims[0]}, claims[1].pzxid
+        if not claimed.issuperset(items[0]):
+            delays = await self._read_delays()
+        return Cursor.of(*items, claimed, claims_zxid, delays, now_ms())
+
+    async def _children_and_stat(self, path: str) -> tuple[list[str], Stat] | None:
+        try:
+            return await retry(partial(self._ops.children_and_stat, path))
+        except NoNodeError:
+            return None
+
+    async def _read_delays(self) -> dict[str, int]:
+        """What is left of each delay. Those that are over are deleted."""
+        delays, over = read_delays(await children_or_none(self._ops, self._folders.delays), now_ms())
+        for part in in_parts((child_of(self._folders.delays, name) for name in over), len, _DELETES_AT_ONCE):
+            transaction = self._ops.transaction()
+            for path in part:
+                transaction.delete(path)
+            with suppress(NoNodeError):  # Another consumer does the same, and the next listing shows what is left.
+                await retry(transaction.commit)
+        return delays
+
+    async def _first_free(self, cursor: Cursor) -> Found | None:
+        """Move the cursor past its first item that is free, and return that. Items without tries left are buried."""
+        self.cursor, misses = cursor, 0
+        while (number := cursor.first) is not None:
+            name = item_name(number)
+            try:
+                data, stat = await retry(partial(self._ops.get, self._item_path(name)))
+            except NoNodeError:
+                if not cursor.free:
+                    return None
+                found = None
+            else:
+                found = await self._if_free(Found(name, data or b"", stat, []), cursor)
+            cursor.advance()
+            if found is None:
+                misses += 1
+                if misses > _MISSES_MAX + cursor.size // _NAMES_PER_READ:  # A new listing is cheaper.
+                    cursor.free, cursor.next = [], None
+            elif self._queue._is_used_up(found.tries):
+                await self.bury(found, found.stat.version, _NO_ERROR)
+            else:
+                return found
+        return None
+
+    async def _if_free(self, found: Found, cursor: Cursor) -> Found | None:
+        """The item with its children, unless it is claimed or delayed."""
+        if not found.stat.version:
+            return found
+        if await retry(partial(self._ops.exists, child_of(self._folders.claims, f"{found.name}.{found.stat.version}"))):
+            return None
+        if found.stat.mzxid > cursor.claims_zxid and found.name in await self._read_delays():
+            return None  # It was claimed and has failed since the listing.
+        # The last claim may have left a child since the item was read.
+        return found._replace(unseen=await children_or_none(self._ops, self._item_path(found.name)))
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def _claim(self, found: Found) -> int | None:
+        self.found, self._sends = found, 0
+        try:
+            fence = await self.send_claim()
+        except RequestError:
+            self.found = None
+            raise
+        if fence is None:
+            self.found = None
+        return fence
+
+    async def send_claim(self) -> int | None:
+        """Claim `found` and leave the line. None if another consumer was quicker. It is safe to call twice."""
+        found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._folders
+        assert found is not None
+        assert cursor is not None
+        claim = child_of(folders.claims, found.claim)
+        transaction = self._ops.transaction().set(self._item_path(found.name), found.data, version=found.stat.version)
+        transaction.create(claim, self._mark, acl=self._queue._acl, ephemeral=True)
+        transaction.set(folders.waiting, replace(cursor, waiter=waiter.name if self._is_first else "").encode())
+        if waiter.name:
+            transaction.delete(waiter.path)
+        try:
+            stat, *_ = await self.commit(transaction, {claim: folders.claims, folders.waiting: folders.waiting})
+        except (NoNodeError, BadVersionError, NodeExistsError) as error:
+            if waiter.name and error.path == waiter.path:  # It was overtaken.
+                waiter.name = ""
+                return await self.send_claim()
+            if self._sends > 1:  # An answer may have been lost.
+                with suppress(NoNodeError):
+                    mark, stat = await retry(partial(self._ops.get, claim))
+                    if mark == self._mark:
+                        waiter.name = ""
+                        return stat.czxid
+            return None
+        assert isinstance(stat, Stat)
+        waiter.name = ""
+        return stat.mzxid
+
+    async def commit(self, transaction: Transaction, folders: Mapping[str, str]) -> list[str | Stat | None]:
+        """Commit what is safe to send twice. `folders` says what to create if a write at some path finds no znode."""
+
+        async def send() -> list[str | Stat | None]:
+            self._sends += 1
+            return await transaction.commit()
+
+        while True:
+            try:
+                return await retry(send)
+            except NoNodeError as error:
+                if error.path is None or error.path not in folders:
+                    raise
+                self._sends -= 1
+                await self._queue._ensure(self._ops, folders[error.path])
+
+    def remove(self, transaction: Transaction, found: Found, version: int) -> Transaction:
+        """Add the writes that delete an item."""
+        path = self._item_path(found.name)
+        for name in found.unseen:
+            transaction.delete(child_of(path, name))
+        return transaction.delete(path, version=version)
+
+    async def bury(self, found: Found, version: int, error_text: str, error: BaseException | None = None) -> None:
+        """Move an item to the dead ones."""
+        queue, folders, name = self._queue, self._folders, found.name
+        while True:
+            dead, note = child_of(folders.dead, name), child_of(folders.errors, name)
+            transaction = self.remove(self._ops.transaction(), found, version).create(dead, found.data, acl=queue._acl)
+            transaction.create(note, error_text.encode(errors="backslashreplace"), acl=queue._acl)
+            self._sends = 0
+            try:
+                await self.commit(transaction, {dead: folders.dead, note: folders.errors})
+            except NodeExistsError as refusal:
+                if refusal.path == note:  # It has outlived its item.
+                    await delete_if_there(self._ops, note)
+                else:  # Numbers begin anew if `items` is deleted.
+                    name = f"{found.name}-{random.getrandbits(31):010d}"
+                continue
+            except (NoNodeError, BadVersionError):
+                if self._sends == 1:  # Another consumer was quicker.
+                    return
+            tries = version - found.unseen_count
+            _log.warning(
+                "%s of the queue %s is dead after try %d: %s", name, queue.path, tries, error_text, exc_info=error
+            )
+            return
