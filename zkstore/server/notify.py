@@ -26,6 +26,9 @@ NOTIFY_SOCKET: Final = "NOTIFY_SOCKET"
 _WATCHDOG_US: Final = "WATCHDOG_USEC"
 _WATCHDOG_PID: Final = "WATCHDOG_PID"
 
+_READY: Final = "READY=1"
+_STOPPING: Final = "STOPPING=1"
+
 _EXTEND_EVERY_S: Final = 10.0
 _EXTENSION_US: Final = 60_000_000
 _FAREWELL_S: Final = 1.0
@@ -44,7 +47,6 @@ class ServiceManager:
         is_meant = environ.get(_WATCHDOG_PID, str(os.getpid())) == str(os.getpid())
         microseconds = environ.get(_WATCHDOG_US, "")
         self._patience_s = int(microseconds) / 1e6 if is_meant and microseconds.isdecimal() else 0.0
-        self._is_busy = True
         self._letters: SimpleQueue[tuple[str, ...]] = SimpleQueue()
         self._thread: Thread | None = None
         if self._address is not None:
@@ -53,8 +55,7 @@ class ServiceManager:
 
     def ready(self, status: str) -> None:
         """The server serves; `status` is one line for people, as `systemctl status` shows it."""
-        self._is_busy = False
-        self._say("READY=1", f"STATUS={status}")
+        self._say(_READY, f"STATUS={status}")
 
     def status(self, status: str) -> None:
         """Replace the line that `systemctl status` shows."""
@@ -62,8 +63,7 @@ class ServiceManager:
 
     def stopping(self) -> None:
         """An orderly stop has begun."""
-        self._say("STOPPING=1")
-        self._is_busy = True
+        self._say(_STOPPING)
 
     async def reassure(self) -> None:
         """Ping the watchdog twice in each of its periods, as long as the server's loop turns; do nothing if there is
@@ -86,16 +86,19 @@ class ServiceManager:
     def _talk(self, address: str) -> None:
         """Never fails: a server does not stop serving because its manager does not listen."""
         work = _work_done()
+        is_busy = True  # By what the manager was told, so that no extension overtakes the news of a stop.
         while True:
             try:
                 lines = self._letters.get(timeout=_EXTEND_EVERY_S)
             except Empty:
                 before, work = work, _work_done()
-                if not self._is_busy or work == before:
+                if not is_busy or work == before:
                     continue
                 lines = (f"EXTEND_TIMEOUT_USEC={_EXTENSION_US}",)
             if not lines:
                 return
+            if lines[0] in (_READY, _STOPPING):
+                is_busy = lines[0] == _STOPPING
             text = "\n".join(" ".join(line.split("\n")) for line in lines)
             try:
                 with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
