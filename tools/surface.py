@@ -34,6 +34,7 @@ from zkstore.cli.inspect.program import COMMANDS as QUESTIONS
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.main import main as zkstore
 from zkstore.configuration.settings import SETTINGS
+from zkstore.quick import ExtensionState
 from zkstore.testing.servers import Server
 
 Surface = dict[str, dict[str, list[str] | None]]
@@ -216,6 +217,10 @@ def fields(sample: Path) -> dict[str, list[str] | None]:
                 found[example] = sorted(set(_paths(_values(said))))
             for word in _WORDS:
                 found[word] = sorted(set(_LABEL.findall(_answer(server.port, word))))
+    # Which of these a server shows depends on its installation, not on its release.
+    states = {f"zk_{state}_zkstore_extension" for state in ExtensionState}
+    if not states.isdisjoint(found["mntr"]):
+        found["mntr"] = sorted(states.union(found["mntr"]))
     return found
 
 

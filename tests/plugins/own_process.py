@@ -16,9 +16,19 @@ import pytest
 IS_CHILD: Final = "TESTS_IN_OWN_PROCESS"
 
 
+def _runs_in_a_child(item: pytest.Item) -> bool:
+    return item.get_closest_marker("own_process") is not None and IS_CHILD not in os.environ
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Function) -> None:
+    if _runs_in_a_child(item):
+        item.fixturenames = []  # The child sets up its own.
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    if not pyfuncitem.get_closest_marker("own_process") or IS_CHILD in os.environ:
+    if not _runs_in_a_child(pyfuncitem):
         return None
     test = f"{pyfuncitem.path}::{pyfuncitem.nodeid.partition('::')[2]}"
     with TemporaryDirectory() as folder:

@@ -39,6 +39,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[NemesisCase]]:
 
 
 @pytest.mark.interop
+@pytest.mark.heavy
 def test_a_server_that_is_killed_again_and_again_loses_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

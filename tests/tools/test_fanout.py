@@ -42,7 +42,7 @@ def test_a_watcher_that_is_not_told_fails_the_measurement(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "watch", lambda socks: None)
-    monkeypatch.setattr(fanout, "DEADLINE_S", 0.05)
+    monkeypatch.setattr(fanout, "PATIENCE_S", 0.05)
     with pytest.raises(LoadError, match="3 connections were not told"):
         fanout.run(server.address, 3, 1)
 

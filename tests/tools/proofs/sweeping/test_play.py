@@ -39,6 +39,7 @@ def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> play.Play
 
 
 @pytest.mark.parametrize("trial", _SOME, ids=lambda trial: f"{trial[0]}={trial[1]}-{trial[2].__name__}")
+@pytest.mark.heavy
 def test_nothing_is_lost_at_these_places(trial: tuple[str, str, Load], tmp_path: Path, nursery: Nursery) -> None:
     outcome = run(trial, tmp_path, nursery)
     assert outcome.refused == (trial[1] == "fail(EIO)@1-3")
