@@ -23,10 +23,10 @@ from zkstore.client.chroot import child_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_sign_of_loss
 from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_term, retry
-from zkstore.client.recipes.queue_layout import DEAD_ITEM, Folders, Found, delay_name
-from zkstore.client.recipes.queue_search import Consumer, Search, now_ms
+from zkstore.client.recipes.queue_layout import DEAD_ITEM, Found, delay_name
+from zkstore.client.recipes.queue_search import Consumer, QueueSite, Search, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
-from zkstore.client.recipes.steps import Site, Ticket, Vigil, clean_up, delete_if_there, seconds_of
+from zkstore.client.recipes.steps import Ticket, Vigil, clean_up, delete_if_there, seconds_of
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,
@@ -120,7 +120,7 @@ class QueueItem(Held):
         self._is_requeued, self._requeue_ms = True, delay_ms
 
     def _fail(self, error: BaseException) -> None:
-        """Note what ended the body. A thread's error comes first, and is followed by a cancellation."""
+        """Note what ended the body. Any thread may call it."""
         if self._failure is None:
             self._failure = error
 
@@ -135,7 +135,7 @@ _consumers: Final[WeakKeyDictionary[RecipeClient, OrderedDict[str, Consumer]]] =
 _CONSUMERS_MAX: Final = 1000
 
 
-class Queue(Site):
+class Queue(QueueSite):
     """Items of work, first in, first out. `Client.queue` makes it.
 
         queue = client.queue("/jobs", tries_max=3)
@@ -158,22 +158,15 @@ class Queue(Site):
         retry_delay_ms: float = 1000,
         retry_delay_ms_max: float = 300_000,
     ) -> None:
-        super().__init__(client, path, acl)
-        if tries_max is not None:
-            arguments.check_count("tries_max", tries_max)
+        super().__init__(client, path, tries_max, acl)
         _check_delay("retry_delay_ms", retry_delay_ms)
         _check_delay("retry_delay_ms_max", retry_delay_ms_max)
         if retry_delay_ms > retry_delay_ms_max:
             raise ConfigError(
                 f"retry_delay_ms={retry_delay_ms} is above retry_delay_ms_max={retry_delay_ms_max}; raise that, too"
             )
-        self.tries_max = tries_max
         self.retry_delay_ms = retry_delay_ms
         self.retry_delay_ms_max = retry_delay_ms_max
-        self._folders = Folders.below(path)
-
-    def _is_used_up(self, tries: int) -> bool:
-        return self.tries_max is not None and tries >= self.tries_max
 
     def _delay_ms_after(self, tries: int) -> float:
         return min(self.retry_delay_ms * 2.0 ** min(tries - 1, 64), self.retry_delay_ms_max)
@@ -278,10 +271,6 @@ class Queue(Site):
             return await self._count(ops)
 
         return await in_any_term(self._client, read)
-
-    async def _count(self, ops: Operations) -> int:
-        stat = await retry(partial(ops.exists, self._folders.items))
-        return stat.num_children if stat else 0
 
     async def dead(self) -> list[DeadItem]:
         """The items that have used up their tries, the oldest first, each with its last error.

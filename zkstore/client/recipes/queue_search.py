@@ -20,19 +20,20 @@ from typing import TYPE_CHECKING, Final
 
 import anyio
 
+from zkstore.client import arguments
 from zkstore.client.chroot import child_of
-from zkstore.client.recipes.protected import children_or_none, retry
-from zkstore.client.recipes.queue_layout import Cursor, Found, item_name, read_delays
+from zkstore.client.recipes.protected import RecipeClient, children_or_none, retry
+from zkstore.client.recipes.queue_layout import Cursor, Folders, Found, item_name, read_delays
 from zkstore.client.recipes.queue_line import Waiter
-from zkstore.client.recipes.steps import Vigil, delete_if_there
+from zkstore.client.recipes.steps import Site, Vigil, delete_if_there
 from zkstore.client.transaction import Transaction, in_parts
 from zkstore.errors import BadVersionError, NodeExistsError, NoNodeError, RequestError
+from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
-    from zkstore.client.recipes.queue import Queue
 
 STUCK_S = 1.0
 """A line counts as stuck if it leaves the oldest free item alone for so long. Its first one may have been killed."""
@@ -52,6 +53,24 @@ _log = logging.getLogger("zkstore.client.queue")
 def now_ms() -> int:
     """The time that cursors and delays are stored with."""
     return time.time_ns() // 1_000_000
+
+
+class QueueSite(Site):
+    """What a search needs of its `Queue`."""
+
+    def __init__(self, client: RecipeClient, path: str, tries_max: int | None, acl: tuple[Acl, ...]) -> None:
+        super().__init__(client, path, acl)
+        if tries_max is not None:
+            arguments.check_count("tries_max", tries_max)
+        self.tries_max = tries_max
+        self._folders = Folders.below(path)
+
+    def _is_used_up(self, tries: int) -> bool:
+        return self.tries_max is not None and tries >= self.tries_max
+
+    async def _count(self, ops: Operations) -> int:
+        stat = await retry(partial(ops.exists, self._folders.items))
+        return stat.num_children if stat else 0
 
 
 class Consumer:
@@ -78,7 +97,7 @@ class Search:
         cursor: as that claim stores it.
     """
 
-    def __init__(self, queue: Queue, ops: Operations, consumer: Consumer) -> None:
+    def __init__(self, queue: QueueSite, ops: Operations, consumer: Consumer) -> None:
         self.found: Found | None = None
         self.cursor: Cursor | None = None
         self._queue = queue

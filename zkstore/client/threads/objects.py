@@ -19,7 +19,7 @@ from collections.abc import (
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, NoReturn, Self, TypeVar, cast
+from typing import Any, NoReturn, Self, TypeVar
 
 import anyio
 
@@ -418,14 +418,10 @@ class BlockingQueueItem(BlockingHeld):
 
 class _BlockingTake(BlockTwin[AbstractAsyncContextManager[QueueItem]]):
     def __enter__(self) -> BlockingQueueItem:
-        twin = self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
-        self._item = cast("QueueItem", twin._inner)
-        return twin
+        return self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
 
-    def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
-        if isinstance(error, BaseException):  # The loop's task only sees a cancellation.
-            self._item._fail(error)
-        super().__exit__(kind)
+    def _note_failure(self, value: QueueItem, error: BaseException) -> None:
+        value._fail(error)
 
 
 class BlockingQueue(Twin[Queue]):
