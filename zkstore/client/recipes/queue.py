@@ -23,7 +23,7 @@ from zkstore.client.chroot import child_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_sign_of_loss
 from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_term, retry
-from zkstore.client.recipes.queue_layout import DEAD_ITEM, Found, delay_name
+from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
 from zkstore.client.recipes.queue_search import Consumer, QueueSite, Search, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
 from zkstore.client.recipes.steps import Ticket, Vigil, clean_up, delete_if_there, seconds_of
@@ -94,7 +94,7 @@ class QueueItem(Held):
         tries: how often it has been taken, this time included.
     """
 
-    def __init__(self, term: Term, path: str, znode: str, fence: int, found: Found) -> None:
+    def __init__(self, term: Term, path: str, znode: str, fence: int, found: FreeItem) -> None:
         super().__init__(term, path, znode, fence)
         self.id = found.name
         self.data = found.data
@@ -443,7 +443,7 @@ class _Taking:
         finally:
             await delete_if_there(self._ops, child_of(self._folders.claims, found.claim))
 
-    async def _return(self, found: Found, delay_ms: float, *, is_try: bool) -> None:
+    async def _return(self, found: FreeItem, delay_ms: float, *, is_try: bool) -> None:
         """End the claim, unless it is lost."""
         folders, acl, cursor = self._folders, self._queue._acl, self._search.cursor
         transaction = self._ops.transaction().delete(child_of(folders.claims, found.claim))

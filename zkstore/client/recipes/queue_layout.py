@@ -54,7 +54,7 @@ class Folders(NamedTuple):
         return cls(*(child_of(path, name) for name in cls._fields))
 
 
-class Found(NamedTuple):
+class FreeItem(NamedTuple):
     """A free item as it was read, with the names of its children."""
 
     name: str
@@ -87,7 +87,7 @@ def time_left_ms(since_ms: int, length_ms: int, now_ms: int) -> int:
     return since_ms + length_ms - now_ms if abs(now_ms - since_ms) < length_ms else 0
 
 
-def delay_name(found: Found, now_ms: int, delay_ms: float) -> str:
+def delay_name(found: FreeItem, now_ms: int, delay_ms: float) -> str:
     """The name of the znode that keeps an item back after its next claim."""
     return f"{found.claim}.{now_ms}.{math.ceil(delay_ms)}"
 

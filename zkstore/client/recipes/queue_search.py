@@ -2,7 +2,7 @@
 
 A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was quicker, it
 waits in line, where only the first one tries. So an item costs a few requests, however many consumers and items there
-are. Whoever finds the cursor out of date lists the queue, and its claim stores the new cursor for all.
+are. A consumer that finds the cursor out of date lists the queue, and its claim stores the new cursor for all.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import anyio
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.protected import RecipeClient, children_or_none, retry
-from zkstore.client.recipes.queue_layout import Cursor, Folders, Found, item_name, read_delays
+from zkstore.client.recipes.queue_layout import Cursor, Folders, FreeItem, item_name, read_delays
 from zkstore.client.recipes.queue_line import Waiter
 from zkstore.client.recipes.steps import Site, Vigil, delete_if_there
 from zkstore.client.transaction import Transaction, in_parts
@@ -98,7 +98,7 @@ class Search:
     """
 
     def __init__(self, queue: QueueSite, ops: Operations, consumer: Consumer) -> None:
-        self.found: Found | None = None
+        self.found: FreeItem | None = None
         self.cursor: Cursor | None = None
         self._queue = queue
         self._folders = queue._folders
@@ -263,7 +263,7 @@ class Search:
             cursor = self.cursor
         return None
 
-    async def _peek(self, cursor: Cursor | None, *, syncs: bool) -> Found | None:
+    async def _peek(self, cursor: Cursor | None, *, syncs: bool) -> FreeItem | None:
         """The oldest free item. Only a listing can say that there is none."""
         if cursor is not None and (found := await self._first_free(cursor)) is not None:
             return found
@@ -306,7 +306,7 @@ class Search:
                 await retry(transaction.commit)
         return delays
 
-    async def _first_free(self, cursor: Cursor) -> Found | None:
+    async def _first_free(self, cursor: Cursor) -> FreeItem | None:
         """Move the cursor past its first item that is free, and return that. Items without tries left are buried."""
         self.cursor, misses = cursor, 0
         while (number := cursor.first) is not None:
@@ -318,7 +318,7 @@ class Search:
                     return None
                 found = None
             else:
-                found = await self._if_free(Found(name, data or b"", stat, []), cursor)
+                found = await self._if_free(FreeItem(name, data or b"", stat, []), cursor)
             cursor.advance()
             if found is None:
                 misses += 1
@@ -330,7 +330,7 @@ class Search:
                 return found
         return None
 
-    async def _if_free(self, found: Found, cursor: Cursor) -> Found | None:
+    async def _if_free(self, found: FreeItem, cursor: Cursor) -> FreeItem | None:
         """The item with its children, unless it is claimed or delayed."""
         if not found.stat.version:
             return found
@@ -343,7 +343,7 @@ class Search:
 
     # --- writing ----------------------------------------------------------------------------------
 
-    async def _claim(self, found: Found) -> int | None:
+    async def _claim(self, found: FreeItem) -> int | None:
         self.found, self._sends = found, 0
         try:
             fence = await self.send_claim()
@@ -398,14 +398,14 @@ class Search:
                 self._sends -= 1
                 await self._queue._ensure(self._ops, folders[error.path])
 
-    def remove(self, transaction: Transaction, found: Found, version: int) -> Transaction:
+    def remove(self, transaction: Transaction, found: FreeItem, version: int) -> Transaction:
         """Add the writes that delete an item."""
         path = self._item_path(found.name)
         for name in found.unseen:
             transaction.delete(child_of(path, name))
         return transaction.delete(path, version=version)
 
-    async def bury(self, found: Found, version: int, error_text: str, error: BaseException | None = None) -> None:
+    async def bury(self, found: FreeItem, version: int, error_text: str, error: BaseException | None = None) -> None:
         """Move an item to the dead ones."""
         queue, folders, name = self._queue, self._folders, found.name
         while True:
