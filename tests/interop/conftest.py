@@ -13,14 +13,15 @@ from kazoo.retry import KazooRetry
 from tests.exchange.apache_server import require_apache
 from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_MS, DEADLINE_S
 from tools import apaches
 from tools.proofs.observing.run import ObservingServer
 
 Connect = Callable[..., KazooClient]
 StartServer = Callable[..., ServerProcess]
 
-TICK_MS = "200"  # sessions live for 0.4 s at least and 4 s at most
+USUAL_FLAGS = ("--tick-ms", "200", "--session-timeout-ms-max", str(DEADLINE_MS), "--four-letter-words", "*")
+"""A session that is meant to expire can be short, and every other one outlasts a busy machine's stalls."""
 
 
 @pytest.fixture
@@ -42,16 +43,14 @@ def start_server(tmp_path: Path) -> Iterator[StartServer]:
 @pytest.fixture
 def server(start_server: StartServer) -> ServerProcess:
     """A server for this test alone: it may be killed."""
-    return start_server("--tick-ms", TICK_MS, "--four-letter-words", "*")
+    return start_server(*USUAL_FLAGS)
 
 
 @pytest.fixture(scope="session")
 def lasting_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """One server for all tests that leave it as it is, but for znodes under names of their own."""
     directory = tmp_path_factory.mktemp("lasting-server")
-    server = ServerProcess(
-        directory / "data", "--tick-ms", TICK_MS, "--four-letter-words", "*", "--connections-per-address-max", "0"
-    )
+    server = ServerProcess(directory / "data", *USUAL_FLAGS, "--connections-per-address-max", "0")
     server.start()
     yield server
     server.close()
@@ -95,9 +94,11 @@ def connect() -> Iterator[Connect]:
     """Make connected kazoo clients; all of them are stopped when the test ends."""
     clients: list[KazooClient] = []
 
-    def make(server: ServerProcess | Servers, path: str = "", **options: Any) -> KazooClient:
+    def make(
+        server: ServerProcess | Servers, path: str = "", timeout: float = DEADLINE_S, **options: Any
+    ) -> KazooClient:
         retry = KazooRetry(max_tries=-1, delay=0.02, backoff=1, max_jitter=0.1)
-        client = KazooClient(server.hosts + path, timeout=4.0, connection_retry=retry, **options)
+        client = KazooClient(server.hosts + path, timeout=timeout, connection_retry=retry, **options)
         clients.append(client)
         client.start(timeout=DEADLINE_S)
         return client

@@ -6,7 +6,7 @@ import socket
 import struct
 from typing import Final, NamedTuple
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_MS, DEADLINE_S
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_PING, Opcode
@@ -83,7 +83,7 @@ class RawClient:
         self.password = bytes(16)
         self._received = bytearray()
 
-    def hello(self, timeout_ms: int = 10_000) -> ConnectResponse:
+    def hello(self, timeout_ms: int = DEADLINE_MS) -> ConnectResponse:
         """Begin a session, or go on with the one of `session_id`."""
         self.send(greeting(timeout_ms, self.session_id, self.password))
         payload = self.receive_frame()

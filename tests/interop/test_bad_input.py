@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.conftest import StartServer
+from tests.interop.conftest import USUAL_FLAGS, StartServer
 from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient, create, frame, get_data, greeting, request
-from tests.waiting import wait_until
+from tests.waiting import DEADLINE_MS, wait_until
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
@@ -178,8 +178,7 @@ def test_a_client_that_trickles_is_served_between_the_others(
         assert (made.xid, made.code, got.xid, got.code) == (1, 0, 2, 0)
 
 
-def test_a_client_that_never_reads_costs_little_and_is_cut_off(start_server: StartServer) -> None:
-    server = start_server("--tick-ms", "200", "--four-letter-words", "*")
+def test_a_client_that_never_reads_costs_little_and_is_cut_off(server: ServerProcess) -> None:
     with RawClient(server.port) as other, RawClient(server.port, receive_buffer=4096) as client:
         other.hello()
         assert other.ask(create(1, b"/large", bytes(1_000_000))).code == 0
@@ -279,7 +278,7 @@ def test_two_thousand_idle_connections_slow_nobody_down(lasting_server: ServerPr
     idle = [RawClient(lasting_server.port) for _ in range(2000)]
     try:
         for client in idle:
-            client.send(greeting(timeout_ms=4000))
+            client.send(greeting(timeout_ms=DEADLINE_MS))
         assert all(client.receive_frame() is not None for client in idle)
         assert bystander.ping().code == 0
         assert b"\nConnections: 20" in lasting_server.ask(b"srvr")
@@ -292,9 +291,8 @@ def test_two_thousand_idle_connections_slow_nobody_down(lasting_server: ServerPr
 
 
 def test_a_server_without_descriptors_serves_those_who_are_in(start_server: StartServer) -> None:
-    server = start_server(
-        "--tick-ms", "200", "--connections-per-address-max", "0", "--checkpoint-txns", "20", open_files_max=160
-    )
+    flags = ("--connections-per-address-max", "0", "--checkpoint-txns", "20")
+    server = start_server(*USUAL_FLAGS, *flags, open_files_max=160)
     clients = [RawClient(server.port) for _ in range(300)]
     inside = clients[0]
     inside.hello()

@@ -60,7 +60,7 @@ def test_with_a_disk_that_takes_seconds_reads_go_on_and_sessions_live(
 ) -> None:
     slow = {VARIABLE: "log.journal.before_sync=delay(2000)@6-8"}
     server = start_server("--tick-ms", "500", environment=slow)
-    client, reader = connect(server), connect(server)
+    client, reader = connect(server, timeout=4.0), connect(server, timeout=4.0)  # shorter than the slow syncs together
     session = client.client_id
     client.create("/early", b"there")
     written: list[str] = []
