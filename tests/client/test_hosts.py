@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from zkstore.client import connect
 from zkstore.client.chroot import Chroot
 from zkstore.client.hosts import Address, ConnectString, parse
 from zkstore.errors import BadArgumentsError, ConfigError
@@ -20,6 +21,15 @@ pytestmark = pytest.mark.localhost
         ("a:1,b:2/app/x", [("a", 1), ("b", 2)], "/app/x"),
         ("a:1/", [("a", 1)], ""),
         ("zk://a:1,b:2/app", [("a", 1), ("b", 2)], "/app"),
+        ("a:1/shop,b:2/shop", [("a", 1), ("b", 2)], "/shop"),
+        ("a/x/y/, b/x/y ,", [("a", 2181), ("b", 2181)], "/x/y"),
+        ("a:1,b:2/shop,c:3/shop", [("a", 1), ("b", 2), ("c", 3)], "/shop"),
+        ("a:1/,b:2/", [("a", 1), ("b", 2)], ""),
+        ("a:1,b:2/shop,", [("a", 1), ("b", 2)], "/shop"),
+        ("a:1 b:2;c:3\nd:4 /shop", [("a", 1), ("b", 2), ("c", 3), ("d", 4)], "/shop"),
+        ("zk://a:1/shop, ZK://[::1]:2/shop", [("a", 1), ("::1", 2)], "/shop"),
+        ('"a:1,b:2/shop"', [("a", 1), ("b", 2)], "/shop"),
+        ("a:1/my shop,old", [("a", 1)], "/my shop,old"),
         ("[::1]:2182,[fe80::1%eth0]", [("::1", 2182), ("fe80::1%eth0", 2181)], ""),
     ],
 )
@@ -34,6 +44,34 @@ def test_a_connect_string_that_makes_no_sense_is_refused_with_its_text(text: str
     with pytest.raises(ConfigError) as caught:
         parse(text)
     assert repr(text) in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("a:1/shop,b:2/other", "All servers share one chroot"),
+        ("a:1/shop,b:2", "write it once, at the end"),
+        ("a/shop,b", "write it once, at the end"),
+        ("a:1/shop b:2", "write it once, at the end"),
+        ("a:1/,b:2/shop", "write it once, at the end"),
+        ("http://a:1", "protocol is not http://"),
+        ("zk://a:1/shop?timeout=5", "no options"),
+        ("zk://me:secret@a:1/shop", "give the log-in separately"),
+        ("a:2181,2182", "'2182' is not HOST:PORT"),
+        ("['a:1', 'b:2']", "is not HOST:PORT"),
+        ("${ZK_HOSTS}", "is not HOST:PORT"),
+        ("[a:1]", "only an IPv6 address stands in brackets"),
+        ("2001:db8::1:2181", "an IPv6 address stands in brackets"),
+    ],
+)
+def test_a_refusal_names_its_cause(text: str, cause: str) -> None:
+    with pytest.raises(ConfigError, match=cause) as caught:
+        parse(text)
+    assert "secret" not in str(caught.value)
+
+
+def test_servers_may_be_given_in_a_list() -> None:
+    assert repr(connect(["a:1/shop", "b/shop"])) == "<Client of a:1,b:2181/shop, connecting>"
 
 
 def test_an_address_is_written_as_it_is_read() -> None:

@@ -9,6 +9,7 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
+from zkstore.client.hosts import Address
 from zkstore.errors import ConfigError
 from zkstore.model.acl import OPEN_ACL, Acl
 
@@ -25,10 +26,21 @@ def data_of(given: object) -> bytes | None:
     raise TypeError(f"data is bytes or None, not {type(given).__name__}{hint}")
 
 
-def check_servers(given: object) -> None:
-    """Raises TypeError unless it is a str; a list is a common mistake."""
-    if not isinstance(given, str):
-        raise TypeError(f"servers are given in one str, as 'one:2181,two:2181/chroot', not {given!r}")
+def servers_of(given: object) -> str:
+    """The connect string. Raises TypeError unless it is a str, or a list of them."""
+    if isinstance(given, str):
+        return given
+    if isinstance(given, Address):
+        return str(given)
+    if isinstance(given, list | tuple) and all(isinstance(each, str | Address) for each in given):
+        return ",".join(map(str, given))
+    raise TypeError(f"servers are a str, as 'one:2181,two:2181/chroot', or a list of str, not {given!r}")
+
+
+def check_dial(given: object) -> None:
+    """Raises TypeError unless it is a function."""
+    if not callable(given):
+        raise TypeError(f"dial is a function that opens a stream, not {given!r}; for TLS write dial=dial_tls(context)")
 
 
 def check_path(given: object) -> None:
@@ -92,7 +104,7 @@ def acl_of(given: Sequence[Acl] | None, default: tuple[Acl, ...] = OPEN_ACL) -> 
     if isinstance(given, Acl):
         raise TypeError(f"acl is a list of entries, not one entry; write acl=[{given!r}]")
     if not isinstance(given, tuple | list):
-        raise TypeError(f"acl is a list or tuple of Acl, not {given!r}")
+        raise TypeError(f"acl is a tuple or list of Acl, not {given!r}")
     return tuple(map(_acl_entry, given))
 
 

@@ -105,16 +105,17 @@ class Client(Operations):
     ) -> None:
         await self.close()
 
-    async def term(self) -> Term:
+    async def term(self, *, is_patient: bool = True) -> Term:
         """The life of the present session; it waits until there is one.
 
             term = await client.term()
             print(term.session_id, term.time_left_s)
 
         From the first call on, the client gives a session up at its deadline and opens a new one, unless you have
-        passed `renew_session=False`. Every recipe calls it.
+        passed `renew_session=False`. Every recipe calls it. Unless it `is_patient`, a client with `wait=False` raises
+        ConnectionLossError when it has had no session for `connect_timeout_ms`.
         """
-        life = await self._session.live()
+        life = await self._session.live(is_patient=is_patient)
         if self._term is None or self._term[0] is not life:
             self._term = life, Term(self._session, life, self._chroot, self._acl)
         return self._term[1]
@@ -154,7 +155,7 @@ class Client(Operations):
 
     @property
     def failure(self) -> str:
-        """Why the last attempt to connect failed, or the last connection ended; for people."""
+        """Why each server has failed since the last connection, or else why that ended; for people."""
         return self._session.failure
 
     @property
@@ -548,7 +549,7 @@ class Client(Operations):
 
 
 def connect(
-    servers: str,
+    servers: str | Sequence[str],
     *,
     timeout_ms: int = 10_000,
     connect_timeout_ms: float | None = None,
@@ -561,7 +562,7 @@ def connect(
     acl: Sequence[Acl] | None = None,
     wait: bool = True,
 ) -> Client:
-    """A client of `servers` ("host:port,host:port/chroot"), for `async with`, which waits for the first connection.
+    """A client of `servers` ("host:port,host:port/chroot", or a list), for `async with` or `open()`.
 
         async with connect("zk1,zk2,zk3/app") as client:
             data, stat = await client.get("/settings")
@@ -583,11 +584,11 @@ def connect(
     With `ping_thread`, a thread keeps the session and its locks alive while your code blocks the event loop. A program
     that hangs for good then keeps them, too. Requests take longer, and `dial` runs in that thread.
     """
-    arguments.check_servers(servers)
-    parsed = hosts.parse(servers)
+    parsed = hosts.parse(arguments.servers_of(servers))
     arguments.check_timeout_ms(timeout_ms)
     if connect_timeout_ms is not None:
         arguments.check_connect_timeout_ms(connect_timeout_ms)
+    arguments.check_dial(dial)
     identities = list(auth)
     for identity in identities:
         arguments.check_identity(identity)

@@ -10,8 +10,12 @@ from zkstore.model import paths
 
 PORT: Final = 2181
 
-_SCHEME: Final = re.compile("^(zk|zookeeper|tcp)://", re.IGNORECASE)
-_HOST: Final = re.compile(r"(?:\[(?P<ipv6>[^\[\]]+)\]|(?P<host>[^\[\]:]+))(?::(?P<port>\d+))?")
+_SCHEME: Final = re.compile(r"(?:^|(?<=[,;\s]))([a-z][a-z0-9+]{0,20})://", re.IGNORECASE)
+_SCHEMES: Final = ("zk", "zookeeper", "tcp")
+_SEPARATORS: Final = re.compile(r"[,;\s]+")
+_HOST: Final = re.compile(r"(?:\[(?P<ipv6>[\w:.%-]+)\]|(?P<host>[\w.-]+))(?::(?P<port>[0-9]{1,9}))?")
+_WITH_PORT: Final = re.compile(r"[^/]+:[0-9]+(/.*)?")
+_LOG_IN: Final = re.compile("[^/]*@")
 
 
 class Address(NamedTuple):
@@ -40,11 +44,23 @@ class ConnectString(NamedTuple):
 def parse(text: str) -> ConnectString:
     """Read a connect string; a host without port means 2181. Raises ConfigError and says what is wrong.
 
-    Some programs write `zk://` before it.
+    It takes what people write: `zk://` before the servers, spaces or semicolons between them, the same chroot behind
+    each, a comma or slash at the end, and the quotes that an env file leaves around it all.
     """
-    hosts, slash, rest = _SCHEME.sub("", text.strip()).partition("/")
-    chroot = (slash + rest).rstrip("/")
-    addresses = tuple(_address(part.strip(), text) for part in hosts.split(",") if part.strip())
+    bare = text.strip()
+    if bare[:1] in ("'", '"') and bare[-1] == bare[0]:
+        bare = bare[1:-1].strip()
+    schemes = [scheme.lower() for scheme in _SCHEME.findall(bare)]
+    bare = _SCHEME.sub("", bare).rstrip(",; \t\r\n")
+    if _LOG_IN.match(bare):  # The message must not repeat the password.
+        raise ConfigError("a connect string takes no user:password@ before its servers; give the log-in separately")
+    for scheme in schemes:
+        if scheme not in _SCHEMES:
+            raise ConfigError(f"{text!r}: ZooKeeper's protocol is not {scheme}://; give HOST:PORT of the client port")
+    if schemes and "?" in bare:
+        raise ConfigError(f"{text!r}: a connect string takes no options after '?'")
+    servers, chroot = _split(bare, text)
+    addresses = tuple(_address(server, text) for server in servers if server)
     if not addresses:
         raise ConfigError(f"{text!r} names no server; give HOST:PORT, for example 127.0.0.1:2181")
     if chroot and (flaw := paths.flaw(chroot.encode("utf-8", "surrogatepass"))):
@@ -52,11 +68,32 @@ def parse(text: str) -> ConnectString:
     return ConnectString(addresses, chroot)
 
 
+def _split(bare: str, text: str) -> tuple[list[str], str]:
+    """The servers and the chroot. Other clients take all after the first slash for the chroot, servers included."""
+    before, slash, path = bare.partition("/")
+    servers = _SEPARATORS.split(before)
+    first, *later = _SEPARATORS.split(path)
+    chroots = {each.rstrip("/") for each in (first, *(word.partition("/")[2] for word in later if "/" in word))}
+    is_repeated = bool(later) and len(chroots) == 1 and ("/" in later[-1] or chroots == {""})
+    if is_repeated:
+        return servers + [word.partition("/")[0] for word in later], f"/{first}".rstrip("/")
+    # A znode's name may have commas and spaces, too.
+    if any(map(_WITH_PORT.fullmatch, later)) or ("," in path and ("/" in later[-1] or ":" not in servers[-1])):
+        raise ConfigError(
+            f"{text!r}: servers follow the chroot /{first}. All servers share one chroot; "
+            f"write it once, at the end: one:2181,two:2181/{first}"
+        )
+    return servers, (slash + path).rstrip("/")
+
+
 def _address(part: str, text: str) -> Address:
     match = _HOST.fullmatch(part)
-    if match is None:
-        raise ConfigError(f"{text!r}: {part!r} is not HOST:PORT (an IPv6 address stands in brackets)")
+    if match is None or part.isdecimal():
+        hint = " (an IPv6 address stands in brackets: [::1]:2181)" if part.count(":") > 1 else ", as zk1:2181"
+        raise ConfigError(f"{text!r}: {part!r} is not HOST:PORT{hint}")
     port = int(match["port"] or PORT)
     if not 0 < port < 65536:
         raise ConfigError(f"{text!r}: {port} is not a port; use 1 to 65535")
+    if match["ipv6"] and match["ipv6"].count(":") == 1:
+        raise ConfigError(f"{text!r}: only an IPv6 address stands in brackets, and its port behind them")
     return Address(match["ipv6"] or match["host"], port)

@@ -115,6 +115,11 @@ class WatchTable:
         """Whether an open receiver watches `path`."""
         return any(not watch.closed for table in self._watches.values() for watch in table.get(path, ()))
 
+    def paths(self) -> list[str]:
+        """The user's paths that an open receiver watches, sorted."""
+        watched = {path for table in self._watches.values() for path in table}
+        return sorted(self._to_user(path) for path in watched if self.is_watched(path))
+
     def forget(self, watch: EventReceiver) -> None:
         """Drop a receiver from all paths at once, without a word to it or to the server."""
         self.fragile.pop(watch, None)

@@ -142,7 +142,10 @@ async def test_a_term_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
         assert term.is_over
         await trio.sleep(1)
         assert term.is_over
-    assert [record.getMessage()[:43] for record in caplog.records] == ["the event loop stood still for at least 10."]
+    assert [record.getMessage()[:43] for record in caplog.records] == [
+        "the event loop stood still for at least 10.",
+        "session 0x1 was given up: no server confirm",
+    ]
 
 
 @pytest.mark.parametrize("multi", [None, EXPIRED], ids=["cut off from the leader", "expired at the leader"])

@@ -192,6 +192,7 @@ def test_a_server_that_only_reads_is_taken_where_no_other_serves(
         return Stream(address)
 
     monkeypatch.setattr(one_shot, "_dial", dial)
+    monkeypatch.setattr(one_shot, "_look_up", lambda addresses, _: [(each, each) for each in addresses])
     addresses = [Address("one", 1), Address("two", 1)]
     for _ in range(10):
         assert one_shot.open_session(addresses, timeout_ms=1000, identities=(), read_only=True) is not None

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import random
+import re
 import socket
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from itertools import cycle
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
@@ -14,7 +14,7 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.hosts import Address
 from zkstore.client.session.frames import ReceivedFrames
-from zkstore.errors import ConnectionLossError
+from zkstore.errors import ConnectionLossError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
 from zkstore.zones import numbered
 
@@ -25,25 +25,48 @@ StreamDialler = Callable[[Address], Awaitable[Any]]
 """Opens a byte stream to a server, trio's or anyio's, or raises OSError."""
 
 
+HUNG_UP: Final = "the server closed the connection"
+
 _OTHERS_AFTER_S: Final = 0.5
+_IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 
 
-async def dial_tcp(address: Address) -> Any:
+async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
     """A plain TCP connection; what `connect` uses unless you give it another `dial`.
 
         async def through_tunnel(address: Address):
             return await dial_tcp(Address("127.0.0.1", address.port + 10_000))
 
-    A name may stand for several servers. The system always has them in the same order, and the first may take
-    connections though it does not serve; so any of them is tried first, and another one the next time.
+    A name may stand for several servers, and `ip` picks one. Without it they are tried in a random order, because the
+    system's first one may take connections though it does not serve.
     """
     loop = loops.current()
-    with _names_checked():
-        places = sorted(set(await loop.addresses_of(numbered(address.host), address.port)))
-    if len(places) > 1:
-        with suppress(OSError), anyio.move_on_after(_OTHERS_AFTER_S):
-            return await loop.open_tcp(random.choice(places), address.port)
-    return await loop.open_tcp(numbered(address.host), address.port)
+    ips = await look_up(address) if ip is None else [ip]
+    slow: list[str] = []
+    errors: list[OSError] = []
+    for each in random.sample(ips, len(ips)) if len(ips) > 1 else ():
+        try:
+            with anyio.move_on_after(_OTHERS_AFTER_S):
+                return await loop.open_tcp(each, address.port)
+            slow.append(each)
+        except OSError as error:
+            errors.append(error)
+    if errors and not slow:
+        raise errors[0]
+    return await loop.open_tcp((slow or ips)[0], address.port)
+
+
+class _TlsDialler:
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self._context = context
+
+    async def __call__(self, address: Address, *, ip: str | None = None) -> Any:
+        """Raises OSError if nothing listens, ConnectionLossError where the handshake fails."""
+        loop, stream = loops.current(), await dial_tcp(address, ip=ip)
+        try:
+            return await loop.start_tls(stream, self._context, address.host)
+        except loop.broken as error:
+            raise ConnectionLossError(f"no TLS connection: {_reason(error)}") from error
 
 
 def dial_tls(context: ssl.SSLContext) -> StreamDialler:
@@ -51,25 +74,42 @@ def dial_tls(context: ssl.SSLContext) -> StreamDialler:
 
     connect("zk1:2281", dial=dial_tls(ssl.create_default_context(cafile="ca.pem")))
     """
-
-    async def dial(address: Address) -> Any:
-        """Raises OSError if nothing listens, ConnectionLossError where the handshake fails."""
-        loop, stream = loops.current(), await dial_tcp(address)
-        try:
-            return await loop.start_tls(stream, context, address.host)
-        except loop.broken as error:
-            raise ConnectionLossError(f"no TLS connection: {_reason(error)}") from error
-
-    return dial
+    if not hasattr(context, "wrap_bio"):
+        raise TypeError(f"dial_tls takes an SSLContext, as ssl.create_default_context(cafile=...), not {context!r}")
+    return _TlsDialler(context)
 
 
-@contextmanager
-def _names_checked() -> Iterator[None]:
-    """Treat an invalid name, such as `a..b`, as an unknown one: other servers may have valid names."""
+def takes_ip(dial: StreamDialler) -> bool:
+    """Whether the session may look names up for it. A user's `dial` may know names that no name service does."""
+    return dial is dial_tcp or isinstance(dial, _TlsDialler)
+
+
+def is_number(host: str) -> bool:
+    """Whether it is an IP address, which needs no look-up."""
+    return ":" in host or _IPV4.fullmatch(host) is not None
+
+
+async def look_up(address: Address) -> list[str]:
+    """The IP addresses of a host, sorted. Raises OSError."""
+    if is_number(address.host):
+        return [numbered(address.host)]
     try:
-        yield
-    except UnicodeError as error:
+        return sorted(set(await loops.current().addresses_of(address.host, address.port)))
+    except UnicodeError as error:  # An invalid name, such as `a..b`, is an unknown one: other servers may do.
         raise OSError(f"not a host's name: {error}") from None
+
+
+def plain_reason(error: BaseException) -> str:
+    """The innermost reason, without Python's decoration: "Connection refused" rather than "all attempts failed"."""
+    while isinstance(error.__cause__, BaseException) and not isinstance(error, ZkStoreError):
+        error = error.__cause__
+    if isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    if isinstance(error, socket.gaierror):  # Its numbers are not errno's, and on macOS they are positive.
+        return f"its name cannot be looked up: {error.strerror or error}"
+    if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
+        return os.strerror(error.errno)  # trio's own text would say the address a second time
+    return str(error) or type(error).__name__
 
 
 class ServerConnection:
@@ -106,7 +146,7 @@ class ServerConnection:
         except self._broken as error:
             raise ConnectionLossError(f"the connection broke: {_reason(error)}") from error
         if not data:
-            raise ConnectionLossError("the server closed the connection")
+            raise ConnectionLossError(HUNG_UP)
         return data
 
     async def receive(self) -> list[bytes]:
@@ -139,38 +179,3 @@ def dial_within(adopt: Callable[[socket.socket], None]) -> StreamDialler:
         return await loops.current().adopt(client_end)
 
     return dial
-
-
-# --- looking for a server that takes writes -----------------------------------------------------------
-#
-# A read-only server may be cut off from others that have a quorum. Then its data is old, and gets older.
-
-_PAUSE_S_MIN: Final = 0.1
-_PAUSE_S_MAX: Final = 60.0
-_ANSWER_S_MAX: Final = 1.0
-_QUESTION: Final = b"isro"
-_ANSWER: Final = b"rw"
-
-
-async def find_writable(addresses: Sequence[Address], dial: StreamDialler) -> Address:
-    """The first server that takes writes. They are asked one after the other, less and less often."""
-    pause_s = _PAUSE_S_MIN
-    for address in cycle(addresses):
-        await anyio.sleep(pause_s)
-        if await _takes_writes(address, dial):
-            return address
-        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
-    raise AssertionError("there is always an address")
-
-
-async def _takes_writes(address: Address, dial: StreamDialler) -> bool:
-    answer = b""
-    with anyio.move_on_after(_ANSWER_S_MAX), suppress(OSError, ConnectionLossError):
-        connection = ServerConnection(await dial(address))
-        try:
-            await connection.send(_QUESTION)
-            while len(answer) < len(_ANSWER):
-                answer += await connection.receive_bytes()
-        finally:
-            await connection.aclose()
-    return answer.startswith(_ANSWER)

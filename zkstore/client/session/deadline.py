@@ -19,7 +19,7 @@ from collections.abc import Callable
 from threading import Lock
 from typing import TYPE_CHECKING, Final
 
-from zkstore.errors import NoAuthError
+from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 
 PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
 """A write that changes nothing."""
+
+OF_NO_SESSION: Final = (SessionExpiredError.code, SessionMovedError.code)
+"""A reply with any other code shows that the server had the session."""
 
 _REPLY_HEAD_BYTES: Final = 16
 

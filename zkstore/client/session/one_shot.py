@@ -41,6 +41,9 @@ AT_ONCE_S_MAX: Final = 1.0
 
 T = TypeVar("T")
 
+_Endpoint = tuple[socket.AddressFamily, tuple[Any, ...]]
+"""Where one server listens, as the system's calls take it."""
+
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends."""
@@ -185,12 +188,13 @@ def open_session(
 
     `read_only` takes one without a quorum, but only where no other has one: what it shows may be old.
     """
-    patience_s = min(AT_ONCE_S_MAX, timeout_ms / 1000) / len(addresses)
-    shuffled = random.sample(addresses, len(addresses))
-    for takes_less, address in product((False, True) if read_only else (False,), shuffled):
+    at_once_s = min(AT_ONCE_S_MAX, timeout_ms / 1000)
+    servers = _look_up(addresses, at_once_s / 2)
+    random.shuffle(servers)
+    for takes_less, (address, place) in product((False, True) if read_only else (False,), servers):
         stream: socket.socket | None = None
         try:
-            stream = _dial(address, patience_s)
+            stream = _dial(place, at_once_s / len(servers))
             connection = SocketConnection(stream)
             asked = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), takes_less)
             response, frames = finish(shake_hands(connection, asked))
@@ -207,27 +211,33 @@ def open_session(
     return None
 
 
-def _dial(address: Address, patience_s: float) -> socket.socket:
-    """A connection whose every step may take so long. Raises OSError."""
-    places: list[tuple[Any, ...]] = []
+def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Address, _Endpoint]]:
+    """Each server that the names stand for, as far as the name service tells in time."""
+    found: list[tuple[Address, _Endpoint]] = []
 
-    def look_up() -> None:
+    def look_up(address: Address) -> None:
         with suppress(OSError, UnicodeError):
-            places.extend(socket.getaddrinfo(numbered(address.host), address.port, type=socket.SOCK_STREAM))
+            infos = socket.getaddrinfo(numbered(address.host), address.port, type=socket.SOCK_STREAM)
+            found.extend([(address, (family, place)) for family, _, _, _, place in infos])
 
-    # In a thread, because the look-up takes no timeout.
-    thread = Thread(target=look_up, daemon=True)
-    thread.start()
-    thread.join(patience_s)
-    # A name may stand for several servers, of which the system's first one need not serve.
-    for family, kind, protocol, _, place in random.sample(places, len(places)):
-        stream = socket.socket(family, kind, protocol)
-        try:
-            stream.settimeout(patience_s)
-            stream.connect(place)
-            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        except OSError:
-            stream.close()
-        else:
-            return stream
-    raise OSError(f"{address}: no connection")
+    # In threads, because a look-up takes no timeout.
+    threads = [Thread(target=look_up, args=(address,), daemon=True) for address in addresses]
+    until_s = monotonic() + patience_s
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(max(0.0, until_s - monotonic()))
+    return list(found)
+
+
+def _dial(place: _Endpoint, patience_s: float) -> socket.socket:
+    """A connection whose every step may take so long. Raises OSError."""
+    stream = socket.socket(place[0], socket.SOCK_STREAM)
+    try:
+        stream.settimeout(patience_s)
+        stream.connect(place[1])
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    except OSError:
+        stream.close()
+        raise
+    return stream

@@ -18,9 +18,10 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.hosts import Address
 from zkstore.client.session.connection import ServerConnection, StreamDialler
-from zkstore.client.session.deadline import MARGIN, PROBE, PROBE_BODY, Lifetime, is_committed
+from zkstore.client.session.deadline import MARGIN, OF_NO_SESSION, PROBE, PROBE_BODY, Lifetime, is_committed
 from zkstore.client.session.frames import ReceivedFrames
 from zkstore.errors import ConnectionLossError, ProtocolError
+from zkstore.model.integers import unpack_int32
 from zkstore.wire import jute
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import PathWatchRequest, RequestHeader
@@ -119,11 +120,12 @@ class PingThread:
             return False
         (sent_s, request), self._asked = self._asked, None
         deadline, now_s = self.life.deadline, self.life.now()
-        is_accepted = frame[12:16] == bytes(4)
+        # A refusal, such as NoAuth where the root is closed, shows a live session just as well.
+        (code,) = unpack_int32(frame, 12)
         # Not at the last moment: the other thread may just have seen the deadline pass.
-        if is_accepted and self.life.time_left_s > deadline.timeout_s * MARGIN:
+        if code not in OF_NO_SESSION and self.life.time_left_s > deadline.timeout_s * MARGIN:
             deadline.note_answer(sent_s, now_s)
-            if request is _WRITE and is_committed(frame):
+            if request is _WRITE and code == 0 and is_committed(frame):
                 deadline.note_commit(sent_s, now_s)
         return True
 

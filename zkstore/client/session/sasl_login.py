@@ -22,6 +22,12 @@ Ask = Callable[[bytes], Awaitable[bytes | None]]
 """Sends a token and returns the server's."""
 
 _XID: Final = 0  # of no request
+_NOT_OFFERED: Final = "the server offers no such log-in by SASL; is the scheme digest meant?"
+
+
+def refusal() -> AuthFailedError:
+    """The error for a token that the server has refused. It does not say why."""
+    return AuthFailedError(reason="the server refuses the log-in by SASL; check the user and the password or ticket")
 
 
 async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
@@ -44,11 +50,11 @@ async def _say_password(given: str, ask: Ask) -> None:
 
     user, _, password = given.partition(":")
     challenge = await ask(b"")
-    if challenge is None:  # that server does not offer it
-        raise AuthFailedError
+    if challenge is None:
+        raise AuthFailedError(reason=_NOT_OFFERED)
     response, proof = digest_md5.respond(user, password, challenge, digest_md5.DIGEST_URI, secrets.token_hex(16))
     if await ask(response) != proof:
-        raise AuthFailedError
+        raise AuthFailedError(reason="the server has not proved that it knows the password")
 
 
 async def _show_ticket(server: str, ask: Ask) -> None:
@@ -56,8 +62,8 @@ async def _show_ticket(server: str, ask: Ask) -> None:
 
     async def asked(token: bytes) -> bytes:
         answer = await ask(token)
-        if answer is None:  # that server does not offer it
-            raise AuthFailedError
+        if answer is None:
+            raise AuthFailedError(reason=_NOT_OFFERED)
         return answer
 
     try:
@@ -105,7 +111,7 @@ async def log_in_first(
                 if header.xid != _XID:
                     other_frames.append(frame)
                 elif header.code != 0:
-                    raise AuthFailedError
+                    raise refusal()
                 else:
                     answer = body
         return SaslPacket.decode(answer).token
@@ -122,7 +128,7 @@ async def log_in_by(carrier: Carrier, credential: bytes | None) -> None:
     async def ask(token: bytes) -> bytes | None:
         reply = await carrier.request(Opcode.SASL, SaslPacket(token).encode())
         if reply.code != 0:
-            raise AuthFailedError
+            raise refusal()
         return SaslPacket.decode(reply.body).token
 
     await log_in(credential, ask, carrier.host)

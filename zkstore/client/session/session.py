@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from copy import copy
 from functools import partial
 from itertools import takewhile
 from typing import Any, Final, Protocol
@@ -31,8 +32,19 @@ from zkstore.client.loops import Latch, Loop, Mailbox, Task, release
 from zkstore.client.session import connection as connection_
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import ServerConnection, StreamDialler
-from zkstore.client.session.deadline import MARGIN, PROBE, PROBE_BODY, Deadline, Lifetime, is_committed, log
+from zkstore.client.session.deadline import (
+    MARGIN,
+    OF_NO_SESSION,
+    PROBE,
+    PROBE_BODY,
+    Deadline,
+    Lifetime,
+    is_committed,
+    log,
+)
 from zkstore.client.session.frames import CLOSE_S_MAX, PING, Heartbeat, PlannedRequest, Reply, loss_of, shake_hands
+from zkstore.client.session.outages import OutageLog
+from zkstore.client.session.server_list import NO_ANSWER, KnownServer, ServerList, find_writable
 from zkstore.client.session.state import SessionState
 from zkstore.client.watch_table import WatchTable
 from zkstore.errors import (
@@ -42,7 +54,6 @@ from zkstore.errors import (
     ProtocolError,
     SessionLostError,
     UnimplementedError,
-    ZkStoreError,
 )
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.integers import hex_text
@@ -76,9 +87,9 @@ with their next ping: a thousand threads that all wake so often would starve eac
 _Failure = Callable[[], Exception]
 """Makes the error for each request that fails; one error object raised in many tasks would collect their tracebacks."""
 
+_NO_SUCH_SCHEME: Final = "the server refuses a scheme of `auth`; the usual ones are digest, sasl and x509"
 _AUTH_FAILED: Final = AuthFailedError.code
 _UNIMPLEMENTED: Final = UnimplementedError.code
-_OF_NO_SESSION: Final = (-112, -118)  # expired, moved
 _AUTH: Final = int(Opcode.AUTH)
 _MULTI: Final = int(Opcode.MULTI)
 _REQUEST_HEAD: Final = struct.Struct(">iii")
@@ -88,6 +99,7 @@ _LATER_OPCODES: Final = frozenset(
     {
         Opcode.CREATE2,
         Opcode.CREATE_CONTAINER,
+        Opcode.CREATE_TTL,
         Opcode.REMOVE_WATCHES,
         Opcode.GET_EPHEMERALS,
         Opcode.GET_ALL_CHILDREN_NUMBER,
@@ -100,17 +112,6 @@ _NEVER_ALONE: Final = frozenset({Opcode.REMOVE_WATCHES})
 """Callers send it together with the read that sets the next watch."""
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
-
-_forks = 0
-
-
-def _note_fork() -> None:
-    global _forks
-    _forks += 1
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_note_fork)
 
 
 class Follower(Protocol):
@@ -172,6 +173,8 @@ class Session:
     """The session's state, its line of requests, and the tasks that keep it connected."""
 
     _loop: Loop
+    _servers: ServerList
+    _log: OutageLog
 
     def __init__(
         self,
@@ -193,31 +196,33 @@ class Session:
         self.server: Address | None = None
         self.last_zxid = 0
         self.watches = watches
-        self.failure = "no server was tried yet"
         self.connections = 0  # on which it was alive, so far
         self.followers: dict[int, Follower] = {}  # by the number of their stream
         self.life: Lifetime | None = None
         self.is_started = False
         self.waits = waits  # False: opening does not wait for a connection, and requests do so only for a while
         self._connect_timeout_ms = 0.0
+        self._loss = "no server was tried yet"  # why the last connection or session ended
+        self._is_moving = False  # The client itself has hung up, to go where it is served better.
+        self._was_behind = False
+        self._former_zxid = 0  # the last one of a lost session, until the next session sees one
         self._renews = renews  # None: the deadline is not enforced
         self._has_terms = self._is_closing = False
         self._has_ping_thread = has_ping_thread
-        self._forks = -1
+        self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
         self._asked_timeout_ms = timeout_ms
         self._identities = list(identities)
         self._read_only = read_only
         self._dial = dial
         self._rng = rng
         self._addresses = list(addresses)
-        self._names = ",".join(map(str, self._addresses))
-        self._rng.shuffle(self._addresses)
         self._password = bytes(PASSWORD_BYTES)
         self._seen_writable = False
         self._abandoned: ConnectRequest | None = None  # for a session that was given up, and that a server may have
-        self._next: Address | None = None  # where to go, out of turn
+        self._visited: KnownServer | None = None  # of the last connection
+        self._next: KnownServer | None = None  # where to go, out of turn
         self._untried = _LATER_OPCODES  # on this connection
-        self._lacking: set[tuple[Address | None, int]] = set()
+        self._lacking: set[tuple[KnownServer | None, int]] = set()
         self._xid = 0
         self._waiting: dict[_Call, None] = {}  # in order; a cancelled call leaves from anywhere in it
         self._sent: deque[_Call] = deque()
@@ -241,7 +246,10 @@ class Session:
         if self.is_started or self._ended is not None:
             raise RuntimeError("this client was used before, and a session is not opened again; call connect() again")
         self._connect_timeout_ms = min(connect_timeout_ms, _FOREVER_MS)
-        self._loop, self._forks, self.is_started = loops.current(), _forks, True
+        self._loop = loops.current()
+        self._servers = ServerList(self._addresses, self._dial, self._rng, self._loop, self.spawn)
+        self._log = OutageLog(self._loop.now)
+        self._pid, self.is_started = os.getpid(), True
         self.spawn(self._run)
         self.spawn(self._keep_time)
         if self.waits:
@@ -252,9 +260,14 @@ class Session:
                 raise
 
     @property
+    def failure(self) -> str:
+        """Why no server could be reached since the last connection, or else why that ended."""
+        return (self.is_started and self.server is None and self._servers.troubles()) or self._loss
+
+    @property
     def is_forked(self) -> bool:
         """Whether it belongs to the process from which this one was forked."""
-        return self.is_started and self._forks != _forks
+        return self.is_started and self._pid != os.getpid()
 
     def check_home(self) -> None:
         """Raises RuntimeError unless the caller runs in the session's process and loop."""
@@ -279,7 +292,7 @@ class Session:
                 await function()
             except Exception as error:  # noqa: BLE001
                 if is_vital:  # such as a mistake in the user's `dial`: the callers get it
-                    self._end(SessionState.CLOSED, partial(_same, error))
+                    self._give_up(SessionState.CLOSED, partial(_same, error))
                 elif not isinstance(error, SessionLostError):
                     log().exception("a background task of the client failed")
 
@@ -337,7 +350,7 @@ class Session:
     ) -> _Call:
         if self._ended is not None:
             raise self._ended()
-        if self._forks != _forks or not self._loop.is_current():
+        if self._pid != os.getpid() or not self._loop.is_current():
             self.check_home()
         if life is not None:
             self.heed_deadline()
@@ -362,7 +375,7 @@ class Session:
         sender, self._sender = self._sender, None
         release(sender)
 
-    async def live(self) -> Lifetime:
+    async def live(self, *, is_patient: bool = True) -> Lifetime:
         """The present session, once there is one. From now on the deadline is enforced."""
         if self._ended is None:
             self.check_home()
@@ -376,7 +389,7 @@ class Session:
                 return self.life
             if self._is_closing and self._ended is None:
                 raise SessionLostError("the client is closed")
-            await self.wait_connected()
+            await (self.wait_connected() if is_patient or self.waits else self.wait_connected_in_time())
 
     @property
     def is_idle(self) -> bool:
@@ -402,7 +415,7 @@ class Session:
         async def ask(token: bytes) -> bytes | None:
             reply = await self.request(Opcode.SASL, SaslPacket(token).encode(), note_connection, connection=connection)
             if reply.code != 0:
-                raise AuthFailedError
+                raise sasl_login.refusal()
             return SaslPacket.decode(reply.body).token
 
         await sasl_login.log_in(credential, ask, self.host)
@@ -446,8 +459,9 @@ class Session:
         raise self._no_connection()
 
     def _no_connection(self) -> ConnectionLossError:
+        names = ",".join(map(str, self._addresses))
         return ConnectionLossError(
-            f"cannot connect to {self._names} within {self._connect_timeout_ms:.0f} ms ({self.failure}); "
+            f"cannot connect to {names} within {self._connect_timeout_ms:.0f} ms ({self.failure}); "
             "check the address, that the server runs, and that it has a quorum"
         )
 
@@ -487,6 +501,11 @@ class Session:
     def _end_closed(self) -> None:
         self._end(SessionState.CLOSED, lambda: SessionLostError("the client is closed"))
 
+    def _give_up(self, state: SessionState, failure: _Failure) -> None:
+        if self._ended is None and not self._is_opening:
+            self._log.ended(failure())
+        self._end(state, failure)
+
     def _end(self, state: SessionState, failure: _Failure) -> None:
         """The client is over: every request, watch and task of it ends."""
         if self._ended is not None:
@@ -518,10 +537,14 @@ class Session:
     def _expire(self, how: str, *, may_live: bool) -> None:
         """The session is over; a client that renews it goes on."""
         failure = partial(SessionLostError, f"session {hex_text(self.session_id)} {how}")
+        if self._ended is None and not self._is_closing:
+            troubles = self._servers.troubles() if may_live and self.server is None else ""
+            self._log.lost_session(str(failure()), troubles, self.watches.paths(), renews=bool(self._renews))
         if not self._renews:
             self._end(SessionState.EXPIRED, failure)
             return
-        self.last_zxid = 0  # A new session may begin at an ensemble that was set up anew.
+        # A new session may begin at an ensemble that was set up anew.
+        self._former_zxid, self.last_zxid = self.last_zxid or self._former_zxid, 0
         if may_live and self._seen_writable:
             self._abandoned = self._connect_request()
         self._seen_writable = False
@@ -530,7 +553,7 @@ class Session:
 
     def _hang_up(self, why: str) -> None:
         """Leave the server. Nothing more is sent to it or taken from it."""
-        self.failure = why
+        self._loss = why
         self._note_no_server()
         if self._visit_scope is not None:
             self._visit_scope.cancel()
@@ -638,22 +661,26 @@ class Session:
         failures, now = 0, self._loop.now
         try:
             while True:
-                for address in self._addresses:
-                    since = now()
-                    better, self._next = self._next, None
-                    connected = await self._visit(better or address)
-                    if connected and now() - since >= STEADY_S:
-                        failures = 0
-                    else:
-                        failures += 1
-                    await anyio.sleep(self._pause_s(failures))
+                wanted, self._next = self._next, None
+                server = await self._servers.choose(wanted)
+                since = now()
+                connected = server is not None and await self._visit(server)
+                failures = 0 if connected and now() - since >= STEADY_S else failures + 1
+                if not connected and failures >= len(self._servers) and not self._is_opening:
+                    self._log.not_connected(self.failure)
+                await anyio.sleep(self._pause_s(failures))
         except anyio.get_cancelled_exc_class():
             self._end_closed()  # If the loop itself cancels its tasks, nobody must wait for this one.
             raise
 
+    @property
+    def _is_opening(self) -> bool:
+        """Whether `open` waits. It raises what goes wrong, so that need not be logged."""
+        return self.waits and self.life is None
+
     def _pause_s(self, failures: int) -> float:
         """Nothing between the hosts of the first round; then longer and longer, scattered so that clients spread."""
-        rounds = failures // len(self._addresses)
+        rounds = failures // len(self._servers)
         if rounds == 0:
             return 0.0
         longest = min(PAUSE_S_MAX, PAUSE_S_MIN * 2.0 ** min(rounds, 10))
@@ -661,55 +688,91 @@ class Session:
             longest = min(longest, self.life.deadline.timeout_s * MARGIN)  # a long pause could cost the session
         return self._rng.uniform(longest / 2, longest)
 
-    async def _visit(self, address: Address) -> bool:
+    def _patience_s(self) -> float:
+        """How long one server may take to grant the session, so that the others get their turn in time."""
+        timeout_s, life = self.timeout_ms / 1000, self.life
+        if life is None:
+            return self._servers.patience_s(min(timeout_s, self._connect_timeout_ms / 1000), timeout_s)
+        if not life.time_left_s:
+            return self._servers.patience_s(timeout_s, timeout_s)
+        return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
+
+    async def _visit(self, server: KnownServer) -> bool:
         """Connect to one server and stay there. False if there was no conversation; `failure` then says why."""
         connection: ServerConnection | None = None
-        connections, patience_s = self.connections, self.timeout_ms / 1000 / len(self._addresses)
-        if self.life is not None and self.life.deadline.reliers and self.life.time_left_s:
-            patience_s = min(patience_s, self.timeout_ms / 1000 / 4)
+        connections, address, dial = self.connections, server.address, self._servers.dialler_of(server)
         relay = None
         if self._has_ping_thread:
             from zkstore.client.session.ping_thread import PingThread
 
             relay = PingThread()
+        trouble = NO_ANSWER
+        self._servers.note_attempt(server)
         try:
-            with anyio.move_on_after(patience_s) as self._visit_scope:
-                self.failure, before = f"{address}: no answer", self.failure
-                await self._close_abandoned(address)
-                stream = await (self._dial(address) if relay is None else relay.open(self._dial, address))
+            with anyio.move_on_after(self._patience_s()) as self._visit_scope:
+                await self._close_abandoned(dial, address)
+                stream = await (dial(address) if relay is None else relay.open(dial, address))
                 connection = ServerConnection(stream)
                 sent_s = self._loop.now()
-                response, rest = await shake_hands(connection, self._connect_request())
+                try:
+                    response, rest = await shake_hands(connection, self._connect_request())
+                except ConnectionLossError:
+                    await self._end_if_behind(dial, address)
+                    raise
                 if response.timeout_ms > 0:
                     rest += await sasl_login.log_in_first(connection, self._identities, address.host)
                 self.heed_deadline()
                 if self._visit_scope.cancel_called or self._ended is not None:
                     return False
-                self.failure = before
+                self._servers.note_connected()
                 if response.timeout_ms <= 0:
-                    self._next = address
+                    self._next = server
                     self._expire("has expired", may_live=False)
                     return True
                 self._visit_scope.deadline = float("inf")
-                self._note_session(address, response, sent_s)
+                self._note_session(server, response, sent_s)
                 if relay is not None:
                     relay.life = self.life
                 await self._converse(connection, rest)
         except AuthFailedError as error:
-            self._end(SessionState.AUTH_FAILED, partial(type(error), *error.args))
+            self._give_up(SessionState.AUTH_FAILED, partial(copy, error))
         except (OSError, ConnectionLossError, ProtocolError) as error:
-            self.failure = f"{address}: {_plain((relay and relay.error) or error)}"
+            trouble = connection_.plain_reason((relay and relay.error) or error)
+            if trouble == connection_.HUNG_UP:
+                trouble += ", as one does that has no quorum, expects TLS, or has too many connections from here"
         finally:
             self._visit_scope = None
             if connection is not None:
                 await connection.aclose()
+        if self.connections == connections:
+            self._servers.note_failure(server, trouble)
         return self.connections > connections
 
-    async def _close_abandoned(self, address: Address) -> None:
+    async def _end_if_behind(self, dial: StreamDialler, address: Address) -> None:
+        """End a session that is past its deadline, if the server has hung up because it lacks what the client saw.
+
+        A server whose data was wiped or restored would do so for ever, and never say that the session has expired.
+        """
+        life, seen_zxid = self.life, self.last_zxid
+        if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
+            return
+        connection = ServerConnection(await dial(address))
+        try:
+            response, _ = await shake_hands(connection, self._connect_request(seen_zxid=0))
+        finally:
+            await connection.aclose()
+        # Once may be chance: the server may have begun to serve between the two handshakes.
+        was_behind, self._was_behind = self._was_behind, True
+        if life.failure is None and (response.timeout_ms <= 0 or was_behind):
+            self._servers.note_connected()
+            how = f"is lost: {address} is behind zxid {seen_zxid:#x}, as after its data was wiped or restored"
+            self._expire(how, may_live=response.timeout_ms > 0)
+
+    async def _close_abandoned(self, dial: StreamDialler, address: Address) -> None:
         """Close the session that was given up, so that others need not wait for its ephemerals."""
         if self._abandoned is None:
             return
-        connection = ServerConnection(await self._dial(address))
+        connection = ServerConnection(await dial(address))
         try:
             response, _ = await shake_hands(connection, self._abandoned)
             # One attempt only: each handshake gives the session a new timeout.
@@ -724,15 +787,17 @@ class Session:
         finally:
             await connection.aclose()
 
-    def _connect_request(self) -> ConnectRequest:
+    def _connect_request(self, seen_zxid: int | None = None) -> ConnectRequest:
         # A session that only read-only servers know is nothing to come back to.
         known = self.session_id if self._seen_writable else 0
         password = self._password if self._seen_writable else bytes(PASSWORD_BYTES)
-        return ConnectRequest(0, self.last_zxid, self._asked_timeout_ms, known, password, self._read_only)
+        zxid = self.last_zxid if seen_zxid is None else seen_zxid
+        return ConnectRequest(0, zxid, self._asked_timeout_ms, known, password, self._read_only)
 
-    def _note_session(self, server: Address, response: ConnectResponse, sent_s: float) -> None:
+    def _note_session(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> None:
         life, timeout_s = self.life, response.timeout_ms / 1000
-        self.server, self.timeout_ms, self.session_id = server, response.timeout_ms, response.session_id
+        self.server, self.timeout_ms, self.session_id = server.address, response.timeout_ms, response.session_id
+        self._visited, self._is_moving, self._was_behind = server, False, False
         self.connections += 1
         self._password = response.password or b""
         self._seen_writable = self._seen_writable or not response.read_only
@@ -745,12 +810,15 @@ class Session:
             self.life = Lifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
             if life is not None:  # still alive only if it was a read-only server's
                 life.end(partial(SessionLostError, f"session {hex_text(life.session_id)} was a read-only server's"))
+        self._log.connected(
+            server, self.session_id, is_new=self.life is not life, is_read_only=bool(response.read_only)
+        )
         self._enter(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
         release(self._timer)
 
     async def _converse(self, connection: ServerConnection, frames: list[bytes]) -> None:
         """Send and receive until the connection is lost."""
-        server = self.server
+        server, is_loop_ending = self.server, False
         helpers = [self.spawn(partial(self._send_requests, connection))]
         if self.state is SessionState.CONNECTED_READ_ONLY:
             helpers.append(self.spawn(self._look_for_writable))
@@ -759,19 +827,22 @@ class Session:
                 self._take_all(frames)
                 frames = await connection.receive()
         except (ConnectionLossError, ProtocolError) as error:
-            self.failure = str(error)
+            self._loss = str(error)
         except anyio.get_cancelled_exc_class():
             # The loop ends and cancels all of its tasks; then nobody is left to close the session.
-            if self.server is not None and self._ended is None and not connection.is_within_frame:
+            is_loop_ending = self.server is not None and self._ended is None
+            if is_loop_ending and not connection.is_within_frame:
                 self._end_closed()
                 with anyio.move_on_after(CLOSE_S_MAX, shield=True), suppress(ProtocolError):
                     await _close_on(connection)
             raise
         finally:
-            lost = f"lost the connection to {server}: {self.failure}"
+            lost = f"lost the connection to {server}: {self._loss}"
             self._fail_sent(lambda call: partial(loss_of, call.frame, lost))
             self._note_no_server()
             if self.state.is_connected:
+                if not self._is_moving and not self._is_closing and not is_loop_ending:
+                    self._log.lost_connection(lost, self.session_id)
                 self._enter(SessionState.SUSPENDED)
             for helper in helpers:
                 helper.cancel()
@@ -779,8 +850,12 @@ class Session:
                 await helper.join()
 
     async def _look_for_writable(self) -> None:
-        self._next = await connection_.find_writable(self._addresses, self._dial)
-        self._hang_up(f"{self._next} takes writes, too")
+        better = await find_writable(self._servers)
+        self._move(better, f"{better} takes writes, too")
+
+    def _move(self, server: KnownServer | None, why: str) -> None:
+        self._next, self._is_moving = server, True
+        self._hang_up(why)
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -822,7 +897,7 @@ class Session:
                 call.fail(lambda: ConnectionLossError("the connection was lost in the middle of a log-in"))
             elif call.life is not None and call.life.failure is not None:
                 call.fail(call.life.failure)
-            elif call.opcode in untried and (self.server, call.opcode) in self._lacking:
+            elif call.opcode in untried and (self._visited, call.opcode) in self._lacking:
                 call.answer(_UNIMPLEMENTED, Reader(b""))
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
                 self._waiting = dict.fromkeys((call, *calls))
@@ -867,7 +942,7 @@ class Session:
                 if zxid > 0:
                     self.last_zxid = zxid
                 call = sent.popleft()
-                if code not in _OF_NO_SESSION:
+                if code not in OF_NO_SESSION:
                     asked_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
                     written_s = call.sent_s
@@ -876,6 +951,10 @@ class Session:
                 call.answer(code, body)
         if self._waiting and not sent:
             self._wake_sender()
+        if self._former_zxid and self.last_zxid:
+            if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:
+                self._log.went_back(self._former_zxid, self.last_zxid)
+            self._former_zxid = 0
         if self.life is not None and asked_s is not None:
             self.life.deadline.note_answer(asked_s, now_s)
             if written_s is not None:
@@ -883,9 +962,8 @@ class Session:
 
     def _note_tried(self, opcode: int, code: int) -> None:
         if code == _UNIMPLEMENTED:
-            self._lacking.add((self.server, opcode))
-            self._next = self.server
-            self._hang_up(f"it does not know the request {Opcode(opcode).name}")
+            self._lacking.add((self._visited, opcode))
+            self._move(self._visited, f"it does not know the request {Opcode(opcode).name}")
         else:
             self._untried = self._untried - {opcode}
 
@@ -899,7 +977,7 @@ class Session:
         elif not self._sent_identities:
             raise ProtocolError("an answer to an auth packet that was not sent")
         elif code == _AUTH_FAILED:
-            self._end(SessionState.AUTH_FAILED, AuthFailedError)
+            self._give_up(SessionState.AUTH_FAILED, partial(AuthFailedError, reason=_NO_SUCH_SCHEME))
         else:
             self._sent_identities.pop(0).answer(code, body)
 
@@ -928,14 +1006,3 @@ def _is_heard(sender: Any) -> bool:
 
 def _same(error: Exception) -> Exception:
     return error
-
-
-def _plain(error: BaseException) -> str:
-    """The innermost reason, without Python's decoration: "Connection refused" rather than "all attempts failed"."""
-    while isinstance(error.__cause__, BaseException) and not isinstance(error, ZkStoreError):
-        error = error.__cause__
-    if isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
-        return os.strerror(error.errno)  # trio's own text would say the address a second time
-    return str(error) or type(error).__name__

@@ -15,7 +15,8 @@ _FLAWS: Final = {
     _NOT_YET_VALID: "the server's certificate is not valid yet: compare the clocks of both machines",
     **dict.fromkeys(
         _OF_NOBODY_TRUSTED,
-        "the server's certificate is of an authority that is not trusted here: trust that authority, as by --ca",
+        "the server's certificate is of an authority that is not trusted here: "
+        "trust that authority, by cafile= of the SSLContext or by a command's --ca",
     ),
     **dict.fromkeys(
         _FOR_ANOTHER, "the server's certificate is for another name: connect by a name that the certificate lists"

@@ -658,7 +658,7 @@ async def _closed(client: Client) -> AsyncIterator[None]:
 
 
 def connect_blocking(
-    servers: str,
+    servers: str | Sequence[str],
     *,
     timeout_ms: int = 10_000,
     connect_timeout_ms: float | None = None,
