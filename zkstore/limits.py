@@ -24,6 +24,12 @@ is not read any further until then. With one more of the largest they stay withi
 LONG_REQUESTS_BYTES_MAX: Final = 128 << 20
 """Requests longer than `FRAME_BYTES_MAX` on their way at once, all clients' together; one alone may be longer."""
 
+EXPANDED_ACL_BYTES_MAX: Final = FRAME_BYTES_MAX
+"""An ACL in which `auth` was replaced by the client's identities: as long as one that a client could write out."""
+
+MULTI_ACL_FRAMES_MAX: Final = 2
+"""All ACLs of one multi, expanded, may be as long as so many frames: `auth` for one user fits into any multi."""
+
 WAITING_REQUESTS_MAX: Final = 10_000
 """Requests of one connection that wait for its own writes; at this point the connection is not read until answers
 went out. Clients pipeline tens; this only bounds memory."""
@@ -37,6 +43,26 @@ HANDSHAKE_TIMEOUT_MS: Final = 10_000
 
 CONNECTIONS_PER_ADDRESS_MAX: Final = 60
 """Default of `maxClientCnxns`; the same number and meaning as Apache's."""
+
+# --- under the server's limit of memory -----------------------------------------------------------
+
+CONNECTIONS_PARTS_MIN: Final = 3
+CONNECTIONS_PARTS_MAX: Final = 16
+"""All connections together may hold a third of the limit while the tree leaves room, a sixteenth when it is full."""
+
+CONNECTION_BYTES: Final = 4 << 10
+TLS_CONNECTION_BYTES: Final = 64 << 10
+"""What an idle connection counts as, with its session. OpenSSL keeps buffers of its own."""
+
+RESERVE_PARTS: Final = 32
+RESERVE_BYTES_MAX: Final = 32 << 20
+"""The limit divided by this is kept for small writes to a full tree: some thousand locks and registrations."""
+
+SMALL_VALUE_BYTES_MAX: Final = 64 << 10
+"""In a full tree, a value up to this length may replace one that is no shorter."""
+
+MEMORY_NOTICE_EVERY_MS: Final = 10_000
+"""A client can be refused thousands of times a second, and the log says so once in this time."""
 
 # --- sessions -------------------------------------------------------------------------------------
 

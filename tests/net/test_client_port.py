@@ -191,11 +191,27 @@ def test_who_has_large_writes_under_way_waits_once_all_are_too_much_together(wor
     for number in range(6):
         for caller in callers:
             caller.say(create(number, b"/%d-%d" % (number, caller.session_id), bytes(40_000)))
-    assert world.replica.role.outstanding_count == 2 * len(callers)
+    assert world.replica.role.outstanding_count == 3, "the third one has passed the limit"
     while world.replica.has_outstanding:
         world.finish_disk()
         world.turn()
     assert [[reply.xid for reply in caller.replies()] for caller in callers] == [list(range(6))] * 3
+
+
+def test_a_large_write_waits_for_room_while_small_writes_and_reads_pass(world: World) -> None:
+    world.replica.outstanding_bytes_max = 10_000
+    first, large, small, reader = (world.join() for _ in range(4))
+    world.holds_disk = True
+    first.say(create(1, b"/first", bytes(20_000)))
+    large.say(create(1, b"/large", bytes(20_000)))
+    small.say(create(1, b"/small"))
+    reader.say(get_data(1, b"/"))
+    assert world.replica.role.outstanding_count == 2
+    assert [reply.code for reply in reader.replies()] == [0]
+    while world.replica.has_outstanding:
+        world.finish_disk()
+        world.turn()
+    assert [reply.code for caller in (first, large, small) for reply in caller.replies()] == [0, 0, 0]
 
 
 def test_pings_are_answered_while_one_write_is_too_much_by_itself(world: World) -> None:

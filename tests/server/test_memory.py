@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import mmap
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -203,9 +204,45 @@ def test_what_may_be_under_way_at_the_last_accepted_write_fits_below_the_systems
     assert system * 3 // 4 < mark <= system - last.batch_bytes_max - 6 * last.outstanding_bytes_max
 
 
-def test_without_a_limit_of_the_system_the_configured_one_is_exact() -> None:
-    assert not memory.Budget().judge(Tree.new(), 100 * MIB, 100 * MIB, None).is_tight
-    assert memory.Budget().judge(Tree.new(), 100 * MIB + 1, 100 * MIB, None).is_tight
+def test_the_setting_is_a_limit_like_a_containers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory, "default_limit_bytes", lambda: None)
+    with memory.limited_to(256 * MIB):
+        assert memory.limit_now() == (256 * MIB, 256 * MIB, 256 * MIB, False)
+    assert memory.limit_now().is_machines
+
+
+def test_without_a_group_or_a_setting_the_machines_memory_is_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory, "default_limit_bytes", lambda: None)
+    monkeypatch.setattr(os, "sysconf", {"SC_PAGE_SIZE": 1000, "SC_PHYS_PAGES": 2_000_000}.__getitem__)
+    assert memory.limit_now() == (2 * G, 2 * G, 2 * G * 9 // 10, True)
+    with memory.limited_to(64 * G):
+        assert memory.limit_now().whole_bytes == 2 * G
+
+
+@pytest.mark.parametrize(
+    ("kind", "membership", "files"),
+    [
+        ("cgroup2", "0::/", {"memory.max": f"{G}", "memory.stat": "anon 700\nfile 9000\nshmem 200\nsock 100\n"}),
+        ("cgroup", "4:memory:/", {"memory.limit_in_bytes": f"{G}", "memory.stat": "total_rss 900\ntotal_shmem 100\n"}),
+    ],
+)
+def test_what_a_group_holds_for_others_is_not_the_servers(
+    groups: Groups, monkeypatch: pytest.MonkeyPatch, kind: str, membership: str, files: dict[str, str]
+) -> None:
+    monkeypatch.setattr(memory, "resident_bytes", lambda: 400)
+    groups.add(kind, membership, "/", files)
+    assert list(memory.left_by_others_bytes(groups.process)) == [G - 600]
+
+
+def test_there_is_room_to_close_the_sessions_of_all_ephemerals() -> None:
+    tree = Tree.new()
+    assert not memory.Budget().judge(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
+    tree.ephemerals[1] = dict.fromkeys(b"/%d" % number for number in range(200_000))
+    assert memory.Budget().judge(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
+
+
+def test_small_writes_have_a_reserve_until_the_limit_itself_is_passed() -> None:
+    assert [memory.reserve_bytes(used * MIB, 256 * MIB) for used in (255, 256)] == [8 * MIB, 0]
 
 
 def test_a_configured_limit_above_the_systems_does_not_count() -> None:
@@ -216,11 +253,11 @@ def test_writes_come_back_after_deletes_though_python_keeps_their_memory() -> No
     tree, budget = Tree.new(), memory.Budget()
     znodes: dict[bytes, bytes | None] = {b"/n%d" % number: record(bytes(1000)) for number in range(2000)}
     changed(tree, znodes, 1)
-    assert budget.judge(tree, 64 * MIB + 1, 64 * MIB, None).is_tight
-    assert budget.judge(tree, 64 * MIB - 1, 64 * MIB, None).is_tight, "one byte less changes nothing"
+    assert budget.judge(tree, 64 * MIB + 1, 64 * MIB, 128 * MIB).is_tight
+    assert budget.judge(tree, 64 * MIB - 1, 64 * MIB, 128 * MIB).is_tight, "one byte less changes nothing"
     changed(tree, dict.fromkeys(znodes), 2)
-    assert not budget.judge(tree, 65 * MIB, 64 * MIB, None).is_tight
-    assert budget.judge(tree, 67 * MIB, 64 * MIB, None).is_tight, "new znodes that do not use it end the credit"
+    assert not budget.judge(tree, 65 * MIB, 64 * MIB, 128 * MIB).is_tight
+    assert budget.judge(tree, 71 * MIB, 64 * MIB, 128 * MIB).is_tight, "new znodes that do not use it end the credit"
 
 
 def test_the_reserve_covers_each_growth_of_the_table() -> None:

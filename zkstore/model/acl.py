@@ -15,6 +15,7 @@ import struct
 from collections.abc import Callable, Collection, Iterable
 from typing import Final, NamedTuple
 
+from zkstore import limits
 from zkstore.errors import AuthFailedError, InvalidAclError, MarshallingError
 
 READ: Final = 1
@@ -51,6 +52,11 @@ SUPER: Final = Identity("super", "")
 
 DEFAULT_SCHEMES: Final = frozenset({"digest", "ip"})
 """Schemes that an ACL may name on every server, besides `world` and `auth`. A secure port adds x509, SASL adds sasl."""
+
+MEMORY_PER_BYTE: Final = 8
+"""A stored ACL takes up to so many times its length on the wire: it is kept encoded, and as objects."""
+
+_ENTRY_BYTES: Final = 12  # on the wire: the permissions and two lengths
 
 DIGEST_ALGORITHM: Final = "sha1"
 """By hashlib's name: what makes the ids of scheme digest, unless a server is told otherwise."""
@@ -118,15 +124,18 @@ def fix_up(
     Duplicates go; `auth` becomes one entry for each identity that proves a user, and its id may be null. The open ACL
     is always the object `OPEN_ACL`. The user super alone may name itself: nobody else can make such an ACL, which
     `forget_orders` relies on. Raises InvalidAclError for an empty list, a scheme that is not in `schemes`, an id
-    that its scheme refuses, or `auth` with nobody to stand for. Any other null id is a MarshallingError.
+    that its scheme refuses, or `auth` with nobody to stand for or with more than `limits.EXPANDED_ACL_BYTES_MAX`. Any
+    other null id is a MarshallingError.
     """
     if entries == OPEN_ACL:
         return OPEN_ACL
     fixed: list[Acl] = []
+    expanded = 0
     for perms, scheme, acl_id in dict.fromkeys(entries or ()):
         if scheme == "auth":
             users = [identity for identity in identities if _proves_a_user(identity)]
-            if not users:
+            expanded += _users_bytes(users)
+            if not users or expanded > limits.EXPANDED_ACL_BYTES_MAX:
                 raise InvalidAclError
             fixed += [Acl(perms, user.scheme, user.id) for user in users]
         elif scheme == SUPER.scheme and any(identity.scheme == SUPER.scheme for identity in identities):
@@ -137,6 +146,23 @@ def fix_up(
         raise InvalidAclError
     acl = tuple(fixed)
     return OPEN_ACL if acl == OPEN_ACL else acl
+
+
+def expanded_bytes(entries: Iterable[tuple[int, str | None, str | None]], identities: Collection[Identity] = ()) -> int:
+    """About how long an ACL is on the wire, once `auth` stands for these identities."""
+    size = auths = 0
+    for _, scheme, acl_id in entries:
+        auths += scheme == "auth"
+        size += _ENTRY_BYTES + len(scheme or "") + _text_bytes(acl_id or "")
+    return size + (auths and auths * _users_bytes(filter(_proves_a_user, identities)))
+
+
+def _users_bytes(users: Iterable[Identity]) -> int:
+    return sum(_ENTRY_BYTES + len(user.scheme) + _text_bytes(user.id) for user in users)
+
+
+def _text_bytes(text: str) -> int:
+    return len(text) if text.isascii() else 4 * len(text)  # One wide letter makes Python store all of them wide.
 
 
 def _proves_a_user(identity: Identity) -> bool:

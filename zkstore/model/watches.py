@@ -11,6 +11,7 @@ one standard watch each, which is why a path's only watcher stands in the table 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable, Iterator
 from enum import IntEnum
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -62,6 +63,13 @@ _PERSISTENT: Final = 2
 _RECURSIVE: Final = 4
 _ALL: Final = _STANDARD | _PERSISTENT | _RECURSIVE
 
+_SHORT_PATH_BYTES: Final = 64
+_WATCH_BYTES: Final = 180  # a short path, and its entry in the table by path
+_RECURSIVE_BYTES: Final = 320
+
+WATCH_BYTES: Final = 240
+"""About how much memory one watch takes beside its path."""
+
 # kind -> modes in the data table, modes in the child table
 _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
     WatchKind.CHILDREN: (0, _STANDARD),
@@ -81,7 +89,7 @@ class _Crowd(dict[W, None]):
 class _Table(Generic[W]):
     """One table, by path and by watcher. Both views name the same pairs; the modes stand in the second."""
 
-    __slots__ = ("at", "of", "recursive_at")
+    __slots__ = ("at", "more_bytes", "of", "recursive_at")
 
     def __init__(self) -> None:
         self.at: dict[bytes, W | _Crowd[W]] = {}
@@ -89,6 +97,8 @@ class _Table(Generic[W]):
         self.of: dict[W, dict[bytes, int]] = {}
         # An index of the recursive ones, so that a change looks at its ancestors only if there are any.
         self.recursive_at: dict[bytes, dict[W, None]] = {}
+        # What each watcher's long paths and recursive watches take. The usual watch need not be added up.
+        self.more_bytes: Counter[W] = Counter()
 
     def add(self, path: bytes, watcher: W, mode: int) -> None:
         """`mode` is a single one; those in which `watcher` watches `path` already stay."""
@@ -97,10 +107,13 @@ class _Table(Generic[W]):
             held = self.of[watcher] = {}
         modes = held.get(path, 0)
         held[path] = modes | mode
-        if mode == _RECURSIVE:
+        if mode == _RECURSIVE and not modes & _RECURSIVE:
             self.recursive_at.setdefault(path, {})[watcher] = None
+            self.more_bytes[watcher] += _RECURSIVE_BYTES + len(path)
         if modes:
             return
+        if len(path) > _SHORT_PATH_BYTES:
+            self.more_bytes[watcher] += len(path)
         if path not in self.at:
             self.at[path] = watcher
             return
@@ -123,11 +136,14 @@ class _Table(Generic[W]):
             return []
         fired = self.watchers(path)
         left: _Crowd[W] = _Crowd()
+        is_long = len(path) > _SHORT_PATH_BYTES
         for watcher in fired:  # thousands, where all wait for one znode
             held = self.of[watcher]
             modes = held[path]
             if modes == _STANDARD:
                 del held[path]
+                if is_long:
+                    self.more_bytes[watcher] -= len(path)
             else:
                 held[path] = modes & ~_STANDARD
                 left[watcher] = None
@@ -151,16 +167,25 @@ class _Table(Generic[W]):
         else:
             del self.of[watcher][path]
             self._leave(path, watcher)
+            if len(path) > _SHORT_PATH_BYTES:
+                self.more_bytes[watcher] -= len(path)
         if before & modes & _RECURSIVE:
+            self.more_bytes[watcher] -= _RECURSIVE_BYTES + len(path)
             self._leave_recursive(path, watcher)
         return True
 
     def drop(self, watcher: W) -> None:
         """Forget all of `watcher`, also that it ever watched; nothing if it never did."""
+        self.more_bytes.pop(watcher, None)
         for path, modes in self.of.pop(watcher, {}).items():
             self._leave(path, watcher)
             if modes & _RECURSIVE:
                 self._leave_recursive(path, watcher)
+
+    def weight_bytes(self, watcher: W) -> int:
+        """The table by watcher is measured, because it keeps its size when its watches have fired."""
+        held = self.of.get(watcher)
+        return 0 if held is None else held.__sizeof__() + _WATCH_BYTES * len(held) + self.more_bytes.get(watcher, 0)
 
     def pairs(self) -> int:
         """How many (path, watcher) pairs there are; a pair in several modes counts once."""
@@ -289,6 +314,10 @@ class Watches(Generic[W]):
     def held(self, watcher: W) -> list[bytes]:
         """The paths whose data or children this watcher watches."""
         return list({**self._data.of.get(watcher, {}), **self._child.of.get(watcher, {})})
+
+    def weight_bytes(self, watcher: W) -> int:
+        """About how much memory this watcher's watches take."""
+        return self._data.weight_bytes(watcher) + self._child.weight_bytes(watcher)
 
     # --- figures for the four-letter words; all but `watch_count` speak of the data table only, as Apache's do ---
 

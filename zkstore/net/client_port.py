@@ -23,8 +23,10 @@ import logging
 import socket
 import struct
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -43,6 +45,7 @@ from zkstore.net.log_throttle import Repetition
 from zkstore.net.tls_channel import HELLO
 from zkstore.net.traffic import Traffic
 from zkstore.replica.clients.identification import identify, recognise
+from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import ConversationState
@@ -54,6 +57,9 @@ logger = logging.getLogger(__name__)
 
 _EVENTS_PER_TURN: Final = 1024
 _COHORT: Final = 32  # connections served together
+_COHORT_MIN: Final = 4
+_JOINED_BYTES_MAX: Final = 256 << 10
+_FRAMES_AT_ONCE: Final = 1024  # the most that one sendmsg takes
 _TURN_BEFORE_TRIO_S: Final = 0.004  # other trio tasks wait for at most this long while the port is busy
 _AWAKE_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # between two attempts to stay awake
@@ -158,9 +164,9 @@ class ClientPort:
         if looks:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
-        while len(events) > _COHORT:
-            self._serve(events[:_COHORT], reports)
-            del events[:_COHORT]
+        while len(events) > _COHORT_MIN and len(events) > (cohort := self._cohort()):
+            self._serve(events[:cohort], reports)
+            del events[:cohort]
         self._serve(events, reports)
         if looks:
             self._looks = not self.traffic.end_turn(time.perf_counter())
@@ -170,6 +176,13 @@ class ClientPort:
             report()
         self.settle()
         return True
+
+    def _cohort(self) -> int:
+        """How many are served together. Their answers are counted only afterwards, so all must fit into memory."""
+        memory = self._replica.memory
+        if memory.bytes_max is None:
+            return _COHORT
+        return max(_COHORT_MIN, min(_COHORT, (memory.bytes_max - memory.counted_bytes) // (2 * SOFT_UNSENT_BYTES)))
 
     def _await_reader(self, wait_s: float) -> list[tuple[int, int]]:
         """What is ready within that time, after a turn that had nothing but reads.
@@ -330,6 +343,7 @@ class ClientPort:
                 and connection.interest == _IN
                 and connection.channel is None
                 and not (conversation.paused or connection.sent_bytes)
+                and conversation.out_bytes <= limits.RECEIVE_BYTES
             ):
                 out = conversation.out
                 if not out:
@@ -386,34 +400,22 @@ class ClientPort:
     def _send(self, connection: Connection) -> bool:
         """True if everything went out."""
         conversation = connection.conversation
-        out = conversation.out
-        channel = connection.channel
-        before = connection.sent_bytes
-        if before and len(out) > 1:
-            out[0] = out[0][before:]
-            connection.sent_bytes = before = 0
+        has_moved = False
         try:
-            if channel is not None:
-                data = channel.seal_frames(out)
-            else:
-                data = out[0] if len(out) == 1 else b"".join(out)
-            # The sent part stays in the frame: copying the rest each time would let a slow reader delay all others.
-            sent = connection.socket.send(memoryview(data)[before:] if before else data)
+            while conversation.out:
+                sent, is_full = _send_some(connection)
+                has_moved = has_moved or sent > 0
+                if is_full:
+                    break
         except BlockingIOError:
-            sent = 0
+            pass
         except OSError as error:
             self._break_off(connection, error)
             return False
-        if before + sent >= len(data):
-            out.clear()
-            conversation.out_bytes = connection.sent_bytes = 0
+        if not conversation.out:
+            conversation.out_bytes = 0
             return True
-        if channel is not None:
-            channel.keep()
-        out[:] = [data]
-        connection.sent_bytes = before + sent
-        conversation.out_bytes = len(data) - connection.sent_bytes
-        if sent and conversation.session_id:
+        if has_moved and conversation.session_id:
             self._replica.touch(conversation.session_id)  # a slow reader is alive as long as it reads
         return False
 
@@ -423,6 +425,7 @@ class ClientPort:
         for accepted, address, encryption in self._door.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
             refusal = self._admission.refusal(host, self._replica.now_ms)
+            refusal = refusal or self._replica.memory.refusal(_fixed_bytes(encryption))
             if refusal is not None:
                 self._replica.figures.connections_rejected += 1
                 if self._refusals.may_say(refusal, self._replica.now_ms):
@@ -450,7 +453,7 @@ class ClientPort:
         accepted.setblocking(False)
         if accepted.family != socket.AF_UNIX:
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        conversation = self._replica.converse((host, port))
+        conversation = self._replica.converse((host, port), _fixed_bytes(encryption))
         connection = Connection(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
@@ -570,6 +573,38 @@ class ClientPort:
             _discard_input(connection.socket)
             self._drop(connection, None)
         self._epoll.close()
+
+
+def _send_some(connection: Connection) -> tuple[int, bool]:
+    """Offer the first frames to the socket: how many bytes it took, and whether it left some. Raises OSError.
+
+    Long frames are neither joined nor cut. Many clients may share them, and a slow reader would have them copied often.
+    """
+    conversation, channel, before = connection.conversation, connection.channel, connection.sent_bytes
+    out = conversation.out
+    if channel is not None:
+        conversation.out_bytes += channel.seal_next(out)
+    elif not before and len(out) > 1 and conversation.out_bytes <= _JOINED_BYTES_MAX:
+        out[:] = [b"".join(out)]
+    frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
+    first = memoryview(frames[0])[before:]
+    sent = connection.socket.send(first) if len(frames) == 1 else connection.socket.sendmsg([first, *frames[1:]])
+    conversation.out_bytes -= sent
+    if before + sent >= sum(map(len, frames)):
+        del out[: len(frames)]
+        connection.sent_bytes = 0
+        if channel is not None:
+            channel.sent()
+        return sent, False
+    ends = [0, *accumulate(map(len, frames))]
+    count = bisect_right(ends, before + sent) - 1
+    del out[:count]
+    connection.sent_bytes = before + sent - ends[count]
+    return sent, True
+
+
+def _fixed_bytes(encryption: Encryption) -> int:
+    return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
 
 
 def _is_owed(conversation: Conversation) -> bool:

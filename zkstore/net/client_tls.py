@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import ssl
+from bisect import bisect_right
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import accumulate
 from struct import Struct
 from typing import Final
 
 from zkstore.net.tls_channel import TlsChannel
 
 _LENGTH: Final = Struct(">I")
+_SEALED_BYTES_MAX: Final = 32 << 10
+_SEALED_FRAMES_MAX: Final = 512
 
 _COMPLAINTS: Final = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the client shows no certificate (ssl.clientAuth=want or none lets it in)",
@@ -57,27 +61,38 @@ class ClientTls(TlsChannel):
             self._holds_sealed = True
         return len(words)
 
-    def seal_frames(self, out: list[bytes]) -> bytes:
-        """All of `out` for the socket, the last frame in a record of its own. What the socket does not take goes to
-        `keep`. Raises ssl.SSLError.
+    def _seal_frames(self, out: list[bytes]) -> bytes:
+        """All of `out` for the socket, the last frame in a record of its own.
 
         OpenSSL takes a whole record from the socket, and clients such as kazoo read one frame and then wait for the
         socket: others that came in the same record would lie there until the next answer, often that to a ping. As long
         as one more record waits in the socket, they read on. One for each frame would do, too, and cost twice the time.
         """
         sealed = b""
-        if self._holds_sealed and out:
-            sealed, *out = out
-        self._holds_sealed = False
         if len(out) > 1:
             last = -1 if _is_frame(out[-1]) else -2  # The head of an answer may stand before its body.
             sealed += self.seal(b"".join(out[:last]))
             out = out[last:]
         return sealed + self.seal(b"".join(out))
 
-    def keep(self) -> None:
-        """Replace the first waiting frame with the sealed bytes that the socket did not take."""
+    def seal_next(self, out: list[bytes]) -> int:
+        """See that `out` begins with sealed bytes, and return by how much it has grown. Call `sent` once they are gone.
+
+        It seals a little at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
+        """
+        if self._holds_sealed:
+            return 0
+        if len(first := out[0]) > _SEALED_BYTES_MAX:
+            out[:1] = [first[at : at + _SEALED_BYTES_MAX] for at in range(0, len(first), _SEALED_BYTES_MAX)]
+        ends = list(accumulate(map(len, out[:_SEALED_FRAMES_MAX])))
+        count = bisect_right(ends, _SEALED_BYTES_MAX)
+        out[:count] = [self._seal_frames(out[:count])]
         self._holds_sealed = True
+        return len(out[0]) - ends[count - 1]
+
+    def sent(self) -> None:
+        """The socket has taken all that was sealed."""
+        self._holds_sealed = False
 
     def farewell(self) -> bytes:
         """TLS's closing alert, by which the client knows that the stream was not cut short."""

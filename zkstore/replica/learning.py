@@ -27,7 +27,7 @@ from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
 from zkstore.replica.clients.answers import answer_sync
 from zkstore.replica.conversation import Conversation
-from zkstore.replica.proposal import Proposal
+from zkstore.replica.proposal import OPERATION_BYTES, Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import UNKNOWN_ZXID, ConversationState, PendingSync
@@ -134,6 +134,8 @@ class Learning:
         proposal = self._forward(conversation, conversation.session_id, xid, opcode, request)
         if opcode == _MULTI:
             proposal.operations = _operations(request)
+            proposal.size += (size := OPERATION_BYTES * len(proposal.operations))
+            self._replica.outstanding_bytes += size
         return proposal
 
     def _forward(self, conversation: Conversation, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:

@@ -8,6 +8,8 @@ when the tree changes, from wherever that comes.
 
 from __future__ import annotations
 
+import io
+from collections.abc import Callable, Collection
 from struct import Struct
 from typing import Final
 
@@ -20,6 +22,10 @@ from zkstore.model.tree import Tree
 
 _CHILDREN_FIELDS: Final = Struct(">i20xq")  # of a Stat, from its cversion on: that, and pzxid
 _KEPT_FROM: Final = 50  # fewer names are encoded in a few microseconds
+_SHORT_BYTES: Final = 4 << 10
+
+Demand = Callable[[int], None]
+"""Is told the length of a long vector before that is made, and may raise an error."""
 
 ListingKey = tuple[int, int]
 """A parent's cversion and pzxid."""
@@ -29,22 +35,24 @@ class Listings:
     """The encoded children of one tree's znodes. The oldest are given up where all together exceed `bytes_max`.
 
     Attributes:
+        bytes_max: the server lowers it where memory is small.
         kept_bytes: the lengths of all that are kept.
     """
 
-    __slots__ = ("_bytes_max", "_kept", "_tree", "kept_bytes")
+    __slots__ = ("_kept", "_tree", "bytes_max", "kept_bytes")
 
     def __init__(self, tree: Tree, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
         self._tree = tree
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
         self._kept: dict[bytes, tuple[ListingKey, bytes]] = {}
         self.kept_bytes = 0
 
-    def of(self, parent: bytes) -> bytes:
+    def of(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
         """The vector of the names of a znode's children, in order of their creation. The znode must exist."""
         children = self._tree.children.get(parent, {})
+        name_at = len(parent) + 1 if parent != paths.ROOT else 1
         if len(children) < _KEPT_FROM:
-            return _encode(parent, children)
+            return encode(children, name_at, demand)
         record = self._tree.records[parent]
         state: ListingKey = _CHILDREN_FIELDS.unpack_from(record, image_end(record) - CVERSION_FROM_END)
         kept = self._kept.get(parent)
@@ -52,12 +60,12 @@ class Listings:
             if kept[0] == state:
                 return kept[1]
             self._give_up(parent)
-        listing = _encode(parent, children)
-        if len(listing) > self._bytes_max:
+        listing = encode(children, name_at, demand)
+        if len(listing) > self.bytes_max:
             return listing
         self._kept[parent] = (state, listing)
         self.kept_bytes += len(listing)
-        while self.kept_bytes > self._bytes_max:
+        while self.kept_bytes > self.bytes_max:
             self._give_up(next(iter(self._kept)))
         return listing
 
@@ -66,12 +74,17 @@ class Listings:
         self.kept_bytes -= len(listing)
 
 
-def _encode(parent: bytes, children: dict[bytes, None]) -> bytes:
-    name_at = len(parent) + 1 if parent != paths.ROOT else 1
-    pack = pack_int32
-    parts = [pack(len(children))]
-    for path in children:
-        name = path[name_at:]
-        parts.append(pack(len(name)))
-        parts.append(name)
-    return b"".join(parts)
+def encode(names: Collection[bytes], name_at: int, demand: Demand) -> bytes:
+    """The vector of these paths, each from `name_at` on.
+
+    It is written into one buffer: a list of the parts, and joining it, would take ten times the memory.
+    """
+    size = 4 + sum(map(len, names)) + (4 - name_at) * len(names)
+    if size > _SHORT_BYTES:
+        demand(size)
+    vector = io.BytesIO(bytes(size))
+    pack, write = pack_int32, vector.write
+    write(pack(len(names)))
+    for path in names:
+        write(pack(len(path) - name_at) + path[name_at:])
+    return vector.getvalue()

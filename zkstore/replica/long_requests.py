@@ -32,7 +32,7 @@ class Arrivals:
 
     def begin(self, length: int, lacking: int) -> LongRequest:
         """A request of `length` bytes of which some are `lacking`. Raises ProtocolError if there is no room for it."""
-        if self.room_bytes is not None and COPIES * length > self.room_bytes:
+        if self.room_bytes is not None and COPIES * length + self.bytes_wanted > self.room_bytes:
             raise ProtocolError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
                 " MiB are left"

@@ -29,8 +29,12 @@ MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
 
 CREATES: Final = (kinds.CREATE, kinds.CREATE_OVERFLOWING)
 HALF_BYTES: Final = mirror.TICKET_BYTES // 2
+POINTER_BYTES: Final = 8
+"""What a walk takes for each child of the znode that it is at."""
 _ROWS_BYTES: Final = 64 << 10
 _SLICE: Final = 64
+_WALK_BYTES: Final = 4 << 10
+_SAVED_BYTES: Final = 200  # beside path and record
 
 
 def viewpoint(top: bytes, identities: Iterable[Identity]) -> bytes:
@@ -164,6 +168,12 @@ class Rows:
         self._gone: dict[bytes, dict[bytes, None]] = {}  # by parent
         self._passing: set[bytes] = set()  # came later, and were deleted by the last steps
         self._slices = self._walk(top)
+        self._saved_bytes = self._listed = 0
+
+    @property
+    def weight_bytes(self) -> int:
+        """About how much memory it takes: the paths that it has yet to visit, and the records of then."""
+        return _WALK_BYTES + POINTER_BYTES * self._listed + self._saved_bytes
 
     @property
     def saved_count(self) -> int:
@@ -175,12 +185,13 @@ class Rows:
         records, saved = self._tree.records, self._saved
         while self._passing:  # There may be no end of such znodes, so each is forgotten once the tree has lost it.
             if (path := self._passing.pop()) not in records:
-                del saved[path]
+                self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
         for _, part in steps:
             kind, path = part[0], part[4]
             for each in (path,) if kind in (kinds.SET_DATA, kinds.SET_ACL) else (path, parent_of(path)):
                 if each not in saved:
                     saved[each] = records.get(each, b"")
+                    self._saved_bytes += _SAVED_BYTES + len(each) + len(saved[each])
             if kind == kinds.DELETE and saved[path]:
                 self._gone.setdefault(parent_of(path), {})[path] = None
             elif kind == kinds.DELETE:
@@ -227,3 +238,4 @@ class Rows:
             parent = parents.popleft()
             living = tree.children.get(parent, {})
             siblings = [*living, *(path for path in gone.get(parent, ()) if path not in living)]
+            self._listed = len(siblings) + len(parents)

@@ -26,7 +26,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import SET_ACL
 from zkstore.replica import mirror_entries
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
-from zkstore.replica.mirror_entries import HALF_BYTES, Rows, Step, Telling
+from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, Rows, Step, Telling
 from zkstore.replica.proposal import Proposal
 from zkstore.wire import mirror
 from zkstore.wire.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
@@ -37,6 +37,7 @@ QUEUED_BYTES_MAX = 4 << 20
 SAVED_SPARE = 10_000
 
 _PIECE_BYTES: Final = 150
+_FEED_BYTES: Final = 3 << 10
 _ROWS_BYTES: Final = 256 << 10  # what unread rows count as
 _MARK_EVERY_MS: Final = 2000
 _FEW_TOPS: Final = 8
@@ -108,6 +109,12 @@ class Feed:
         allows = partial(replica.allows, permission=acls.READ, identities=self.identities)
         self.may_read = lru_cache(_ACLS_KEPT)(allows)
 
+    @property
+    def weight_bytes(self) -> int:
+        """About how much memory it takes."""
+        rows_bytes = sum([rows.weight_bytes - _ROWS_BYTES for rows in self.rows]) if self.rows else 0
+        return _FEED_BYTES + len(self.top) + self.queued_bytes + rows_bytes
+
     def send(self, status: Status, piece: Piece, key: bytes | None = None) -> None:
         """Send one frame. `key` seals its ticket."""
         body, zxid, crc = piece
@@ -147,8 +154,8 @@ class Mirrors:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def ask(self, conversation: Conversation, request: MirrorRequest) -> None:
-        """Carry out a request, between two segments. Raises ProtocolError."""
+    def ask(self, conversation: Conversation, request: MirrorRequest) -> bool:
+        """Carry out a request, between two segments. False if there is no memory for it. Raises ProtocolError."""
         feed = self._of.get(conversation, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
@@ -161,7 +168,12 @@ class Mirrors:
             else:
                 self._close(feed)
         if request.verb == Verb.OPEN:
+            top = request.path or ROOT
+            children = self._replica.tree.children.get(top, ())
+            if not conversation.may_take(_FEED_BYTES + len(top) + POINTER_BYTES * len(children)):
+                return False
             self._open(conversation, request)
+        return True
 
     def _open(self, conversation: Conversation, request: MirrorRequest) -> None:
         replica, tree = self._replica, self._replica.tree
@@ -202,6 +214,11 @@ class Mirrors:
         """End the streams of a connection that is gone."""
         for feed in list(self._of.get(conversation, {}).values()):
             self._close(feed)
+
+    def weight_bytes(self, conversation: Conversation) -> int:
+        """About how much memory the streams of a connection take."""
+        feeds = self._of.get(conversation)
+        return sum([feed.weight_bytes for feed in feeds.values()]) if feeds else 0
 
     def identified(self, conversation: Conversation) -> None:
         """A connection has logged in: its mirrors get all that it may read now."""
@@ -293,9 +310,12 @@ class Mirrors:
         variants: list[_Told] = []
         opened = []
         for feed in list(self.feeds.get(top, ())):
-            for rows in feed.rows:
-                rows.save(steps)
-            if feed.is_overrun:
+            if feed.rows:
+                before = feed.weight_bytes
+                for rows in feed.rows:
+                    rows.save(steps)
+                feed.conversation.took(max(0, feed.weight_bytes - before))
+            if feed.is_overrun or not feed.is_open:
                 continue
             for told in variants:
                 if not told.verdicts or all(feed.may_read(acl) == may for acl, may in told.verdicts.items()):
@@ -341,6 +361,7 @@ class Mirrors:
         if isinstance(item, Rows):
             feed.rows.append(item)
         feed.zxid = -1 if isinstance(item, Rows) or item.crc is None else item.zxid
+        feed.conversation.took(item.weight_bytes if isinstance(item, Rows) else _weight(item))
 
     def _overrun(self, feed: Feed) -> None:
         feed.is_overrun = True
@@ -361,9 +382,12 @@ class Mirrors:
                     self._close(feed)
                 return
             item = queue[0]
-            if isinstance(item, Rows) and (entry := item.take()) is not None:
-                feed.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
-                continue
+            if isinstance(item, Rows):
+                before = item.weight_bytes
+                if (entry := item.take()) is not None:
+                    feed.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
+                    feed.conversation.took(max(0, item.weight_bytes - before))
+                    continue
             feed.queued_bytes -= _weight(queue.popleft())
             if isinstance(item, Rows):
                 feed.rows.remove(item)

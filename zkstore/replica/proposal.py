@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 from zkstore.model.acl import Identity
 from zkstore.model.txns import CreateFields, SetDataFields, Txn
+
+OPERATION_BYTES: Final = 400
+"""The memory that each operation of a multi takes while it is under way, beside its bytes in the request."""
 
 
 class Asker(Protocol):
@@ -30,7 +33,7 @@ class Proposal:
         xid, opcode: of the request.
         started_ms: when the request was read, on the replica's monotonic clock.
         operations: a multi's opcodes, in order, for its answer.
-        size: bytes of the request's body.
+        size: bytes of the request's body, and what a multi's operations and an expanded ACL take on top.
         failure: an answer that is known already, because the request failed: (error code, body).
         request: its body, where there is an audit log to tell of it.
     """

@@ -171,11 +171,11 @@ class Replica(ReplicaState):
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def converse(self, peer: tuple[str, int]) -> Conversation:
-        """A client has connected from `peer`."""
-        unsent_bytes_max = max(limits.UNSENT_BYTES_MAX, 2 * self.frame_bytes_max)
-        conversation = Conversation(peer, self.ready, self.leave, self.time_ms, unsent_bytes_max)
+    def converse(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> Conversation:
+        """A client has connected from `peer`. Its connection takes `fixed_bytes` of memory while it is idle."""
+        conversation = Conversation(peer, self.ready, self.leave, self.time_ms, self.memory, fixed_bytes)
         self.conversations[conversation] = None
+        self.memory.enter(conversation)
         return conversation
 
     def receive(self, conversation: Conversation, data: bytes) -> None:
@@ -183,14 +183,14 @@ class Replica(ReplicaState):
 
         Raises nothing: a client's fault ends the conversation, with the reason in `end_reason`.
         """
-        if self._serve_all is None:
+        if self._serve_all is None or self.outstanding_bytes > self.outstanding_bytes_max:
             requests.receive(self, conversation, data, self._serve)
         else:
             self._serve_all(self, ((conversation, data),), self._receive)
 
     def receive_all(self, arrivals: Iterable[tuple[Conversation, bytes]]) -> None:
         """`receive` for several clients. Most have their session and no bytes left over, and go straight to `serve`."""
-        if self._serve_all is not None:
+        if self._serve_all is not None and self.outstanding_bytes <= self.outstanding_bytes_max:
             self._serve_all(self, arrivals, self._receive)
             return
         serve = self._serve
@@ -215,6 +215,9 @@ class Replica(ReplicaState):
         ConnectRequest. To be called after each event that is no client's."""
         if self._throttle is not None:
             self._throttle.advance()
+        if self.stalled and self.outstanding_bytes <= self.outstanding_bytes_max:
+            self.ready.update(self.stalled)  # The socket's owner sees that they may go on.
+            self.stalled.clear()
         while self.joined:
             conversation, _ = self.joined.popitem()
             if conversation.has_input:

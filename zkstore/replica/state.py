@@ -17,6 +17,7 @@ from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
+from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.conversation import Conversation, Word
 from zkstore.replica.figures import Figures
 from zkstore.replica.listings import Listings
@@ -69,6 +70,8 @@ class ReplicaState:
         outstanding: the tree as it will be once what the leader has proposed is applied; empty elsewhere.
         outstanding_bytes: clients' writes that are under way from this server.
         outstanding_bytes_max: beyond it clients have to wait. The server lowers it where memory is small.
+        stalled: conversations whose next write waits for that reason, in order.
+        memory: what the connections hold, and may.
         learned_zxid, learned_crc: where what has been learned or proposed ends; the tree, where nothing is under way.
         applied_crc: of the last segment applied.
         arrivals: long requests that are on their way.
@@ -97,6 +100,7 @@ class ReplicaState:
         notices: what the server should log; it empties the list.
         is_memory_tight: set by the server, when it is at the limit of its memory and when it is not any more.
         refuses_growth: creates and new data get an error, on the leader; see `leading.memory_limit`.
+        reserve_bytes: what small writes may take all the same; see `leading.reserve`. The server sets it.
     """
 
     __slots__ = (  # more attributes than a dictionary of instances shares: 0.7 us of a segment
@@ -119,6 +123,7 @@ class ReplicaState:
         "listings",
         "local",
         "make_password",
+        "memory",
         "mirrors",
         "newcomers",
         "newcomers_until_ms",
@@ -133,9 +138,11 @@ class ReplicaState:
         "ready",
         "refuses_growth",
         "remember",
+        "reserve_bytes",
         "role",
         "send_early",
         "settings",
+        "stalled",
         "syncs",
         "time_ms",
         "tracker",
@@ -163,6 +170,9 @@ class ReplicaState:
         self.frame_bytes_max = settings.frame_bytes_max
         self.watches: Watches[Conversation] = Watches()
         self.mirrors = Mirrors(self)
+        self.memory = ConnectionMemory(self)
+        self.stalled: dict[Conversation, None] = {}
+        self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
         self.local = LocalSessions(settings.tick_ms)
         self.attached: dict[int, Conversation] = {}
@@ -211,6 +221,11 @@ class ReplicaState:
         """Whether anything is under way."""
         return bool(self.role.open_count or self._pending)
 
+    @property
+    def pending_bytes(self) -> int:
+        """The length of the segments that await their commit."""
+        return sum(len(segment.data) for segment, _ in self._pending)
+
     def allows(self, acl: tuple[Acl, ...], permission: int, identities: tuple[Identity, ...]) -> bool:
         """Whether one of the identities has one of the permissions."""
         return (
@@ -231,6 +246,7 @@ class ReplicaState:
         self.mirrors.drop(conversation)
         conversation.waiting.clear()
         self.joined.pop(conversation, None)
+        self.stalled.pop(conversation, None)
         self.newcomers.pop(conversation, None)
         if self.attached.get(conversation.session_id) is conversation:
             del self.attached[conversation.session_id]

@@ -1,12 +1,14 @@
 """How much memory the server takes, and how much it may.
 
-At the limit, writes that grow the tree are refused; reads and deletes go on. Otherwise the system would end the
-server for want of memory. In an ensemble the leader refuses them, for itself and for its followers; see
-`replica.leading.memory_limit`. What cannot be refused needs room, too: `Budget` keeps it free.
+Near the limit, writes that grow the tree are refused; reads, deletes and small writes go on. Otherwise the system would
+end the server for want of memory. In an ensemble the leader refuses them, for itself and for its followers; see
+`replica.leading.memory_limit`. What cannot be refused needs room, too: `Budget` keeps it free. Connections have a
+limit of their own within it; see `replica.connection_memory`.
 
 What counts is what only this process can give back, anonymous and shared pages: files that LMDB maps are the system's
-cache, which it takes back when it needs it. And what holds is the lowest limit of all the control groups that the
-process is in, from its own (a container's, a unit's) up to the root.
+cache, which it takes back when it needs it. The limit is the lowest of the setting, the machine's memory, and
+the limits of the control groups that the process is in, from its own (a container's, a unit's) up to the root. A group
+is also charged for its other processes, its files on tmpfs and its sockets' buffers, so these lower its limit.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
@@ -34,6 +37,8 @@ _WITH_THOSE_ABOVE: Final = "memory.stat"
 """A figure of cgroup v1, which also covers the groups that a container cannot see."""
 _LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILINE)
 _UNLIMITED_BYTES: Final = 1 << 60
+_CHARGED: Final = re.compile(r"^(?:anon|shmem|sock) (\d+)$", re.MULTILINE)
+_CHARGED_OF_VERSION_1: Final = re.compile(r"^total_(?:rss|shmem) (\d+)$", re.MULTILINE)
 _SHARE_OF_CGROUP: Final = 0.9
 
 _PARTS: Final = 64
@@ -44,8 +49,11 @@ _WORK_BYTES: Final = 24 << 20
 """For a checkpoint's smallest batch, its lists of changed paths, and the buffers of a snapshot."""
 _WORK_PARTS_MAX: Final = 8
 _SLACK_PARTS: Final = 2
+_GUARD_PARTS: Final = 11  # Work that can be given up leaves this part of the limit to work that cannot.
 _ZNODE_BYTES: Final = 300
 """What a znode takes beside its path and data."""
+_CLOSING_BYTES: Final = 450
+"""What an ephemeral znode takes on top while its session is closed, which cannot be refused."""
 _SLOT_BYTES: Final = 20
 """Of a dict: 4 bytes of index, and an entry of 24 bytes for two slots in three."""
 _SCARCE_BYTES: Final = 96 << 20
@@ -76,12 +84,28 @@ _BELOW_IT: Final = {
 }
 
 
+class Limit(NamedTuple):
+    """The server's limit at one moment.
+
+    Attributes:
+        whole_bytes: the lowest of the setting, the control groups' limits and the machine's memory.
+        own_bytes: the part of it that others in the same control groups have left to this process.
+        growth_bytes: beyond this the tree never grows: the setting, or nine tenths of what the system allows.
+        is_machines: nobody has set a limit.
+    """
+
+    whole_bytes: int
+    own_bytes: int
+    growth_bytes: int
+    is_machines: bool
+
+
 class Allowance(NamedTuple):
     """What follows from one look at the memory.
 
     Attributes:
         is_tight: writes that grow the tree have to be refused.
-        room_bytes: what the server may take until then.
+        room_bytes: what the server may take until then; below 0 if it has taken more.
         reserved_bytes: the part of the limit that the tree may not have.
         outstanding_bytes_max: how much clients may have under way.
         batch_bytes_max: how much one batch of a checkpoint may take.
@@ -101,18 +125,17 @@ class Budget:
         self._weight_max = 0
         self._is_tight = False
 
-    def judge(self, tree: Tree, used_bytes: int, limit_bytes: int, system_bytes: int | None) -> Allowance:
-        """Writes are refused at `limit_bytes`, or earlier if the rest would not fit below `system_bytes`, at which the
-        system ends the process."""
-        part = min(limit_bytes, system_bytes or limit_bytes) // _PARTS
+    def judge(self, tree: Tree, used_bytes: int, limit_bytes: int, system_bytes: int) -> Allowance:
+        """Writes are refused at `limit_bytes`, or earlier if the rest would not fit below `system_bytes`, which the
+        process must never pass."""
+        part = min(limit_bytes, system_bytes) // _PARTS
         outstanding_max = min(max(part, limits.FRAME_BYTES_MAX), limits.OUTSTANDING_BYTES_MAX)
         slack = _SLACK_PARTS * part
         work = min(_WORK_BYTES, _WORK_PARTS_MAX * part)
-        mark, credit_max = limit_bytes, slack
-        if system_bytes is not None:
-            reserve = _COPIES * outstanding_max + work + slack + growth_bytes(tree)
-            mark = max(0, min(mark, system_bytes - reserve))
-            credit_max += work // 2  # A checkpoint's lists use that memory, too.
+        closing = _CLOSING_BYTES * sum(map(len, tree.ephemerals.values()))
+        reserve = _COPIES * outstanding_max + work + slack + max(growth_bytes(tree), closing)
+        mark = max(0, min(limit_bytes, system_bytes - reserve))
+        credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
         # Python keeps the memory of small deleted znodes for new ones, so the system does not see it come free. New
         # znodes of another size cannot use it, which is why only a little is credited.
         weight = weight_bytes(tree.data_bytes, len(tree.records))
@@ -120,7 +143,7 @@ class Budget:
         room = mark - used_bytes + min(self._weight_max - weight, credit_max)
         # A margin keeps the answer from changing with every look.
         self._is_tight = room < (min(part // 2, _WORK_BYTES) if self._is_tight else 0)
-        return Allowance(self._is_tight, max(0, room), limit_bytes - mark, outstanding_max, max(room // 3, work // 2))
+        return Allowance(self._is_tight, room, limit_bytes - mark, outstanding_max, max(room // 3, work // 2))
 
 
 def weight_bytes(data_bytes: int, znodes: int) -> int:
@@ -180,10 +203,11 @@ def _of_glibc(name: str) -> Callable[..., object]:
 def guard(what: str, instead: str) -> Callable[..., None]:
     """For work that can be given up: a function to call often, with the bytes that the next step needs if these are
     known. It raises StorageError where `what` would take the process beyond the limit; `instead` is the advice."""
-    limit = default_limit_bytes()
+    now = limit_now()
+    limit = min(now.growth_bytes, now.own_bytes - now.own_bytes // _GUARD_PARTS)
 
     def demand_room(needed_bytes: int = 0) -> None:
-        if limit is None or resident_bytes() + needed_bytes <= limit:
+        if resident_bytes() + needed_bytes <= limit:
             return
         give_back()
         if resident_bytes() + needed_bytes > limit:
@@ -198,17 +222,58 @@ def child_command() -> list[str]:
 
     The child fails when it needs more than is left now. Should memory run out all the same, the system ends it first.
     """
-    system = system_limit_bytes(default_limit_bytes())
-    if system is None:
+    limit = limit_now()
+    if limit.is_machines:
         return [sys.executable, "-m", "zkstore"]
+    system = limit.own_bytes
     give_back()
     left = max(system - resident_bytes() - system // _PARTS, _CHILD_BYTES_MIN)
     return [sys.executable, "-c", _CHILD, str(left)]
 
 
-def system_limit_bytes(default_bytes: int | None) -> int | None:
-    """The limit of which `default_limit_bytes` gave nine tenths."""
-    return None if default_bytes is None else int(default_bytes / _SHARE_OF_CGROUP)
+_settings: list[int] = []
+
+
+@contextmanager
+def limited_to(bytes_max: int | None) -> Iterator[None]:
+    """While a server runs, its setting `memory_bytes_max` limits the process."""
+    if bytes_max is None:
+        yield
+        return
+    _settings.append(bytes_max)
+    try:
+        yield
+    finally:
+        _settings.remove(bytes_max)
+
+
+def limit_now() -> Limit:
+    """The limit of this process. A container's may be changed while it runs."""
+    machine, of_groups = machine_bytes(), default_limit_bytes()
+    growth = min([int(machine * _SHARE_OF_CGROUP), *_settings, *filter(None, [of_groups])])
+    whole = min([machine, *_settings, *([int(of_groups / _SHARE_OF_CGROUP)] if of_groups else [])])
+    own = min([whole, *left_by_others_bytes()]) if of_groups else whole
+    return Limit(whole, own, growth, whole == machine)
+
+
+def machine_bytes() -> int:
+    """The machine's memory."""
+    return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+
+
+def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
+    """For each control group with a limit, what is left of it beside all that it holds for others than this process."""
+    for file in _limit_files(process):
+        if (limit := _limit(file)) < _UNLIMITED_BYTES:
+            with suppress(OSError):
+                figures = file.with_name(_WITH_THOSE_ABOVE).read_text()
+                charged = sum(map(int, _CHARGED_OF_VERSION_1.findall(figures) or _CHARGED.findall(figures)))
+                yield max(0, limit - max(0, charged - resident_bytes()))
+
+
+def reserve_bytes(used_bytes: int, limit_bytes: int) -> int:
+    """What small writes may take while the tree is full; nothing once the process has passed its limit."""
+    return min(limit_bytes // limits.RESERVE_PARTS, limits.RESERVE_BYTES_MAX) if used_bytes < limit_bytes else 0
 
 
 def consequence(mode: str, *, is_tight: bool) -> str:
@@ -223,7 +288,8 @@ def advice(reserved_bytes: int) -> str:
     reserved = reserved_bytes >> 20
     kept = f" The last {reserved} MiB are reserved for checkpoints and writes under way." if reserved else ""
     return (
-        f".{kept} Reads and deletes go on. Delete znodes, or raise the limit (the container's, or --memory-bytes-max)"
+        f".{kept} Reads, deletes and small writes go on. Delete znodes, or raise the limit (the container's, or"
+        " --memory-bytes-max)"
     )
 
 

@@ -59,6 +59,8 @@ _TICK_S_MIN: Final = 0.005
 _TICKS_PER_TICK: Final = 10  # of an ensemble's, which may be short
 _LIMIT_EVERY_MS: Final = 1_000
 _TRIM_EVERY_MS: Final = 500
+_LISTINGS_PARTS: Final = 32
+_ROOMY_PARTS: Final = 4
 
 # A thread that has finished a commit must not wait 5 ms, Python's default, for the interpreter: 0.5 ms doubled the
 # writes/s of 16 clients with 16 requests in flight each.
@@ -92,9 +94,8 @@ class Service:
         self._stopping = trio.Event()
         self._tick_s = longest_sleep_s(config)
         self._next_limit_look_ms = self._next_trim_ms = 0
-        self._default_limit_bytes: int | None = None
+        self._limit = memory.limit_now()
         self._budget = memory.Budget()
-        self._memory_bytes_max = config.memory_bytes_max
         self.replica = Replica(
             recovered.tree,
             replace(replica_settings(config, auth), given_up_zxids=store.log.given_up),
@@ -293,32 +294,30 @@ class Service:
         replica = self.replica
         if replica.now_ms >= self._next_limit_look_ms:  # A container's limit may be changed while it runs.
             self._next_limit_look_ms = replica.now_ms + _LIMIT_EVERY_MS
-            self._default_limit_bytes = memory.default_limit_bytes()
-        limit = self._memory_bytes_max or self._default_limit_bytes
-        if limit is None:
-            replica.arrivals.room_bytes = self._store.checkpoint.batch_bytes_max = self.host.room_bytes = None
-            replica.outstanding_bytes_max = limits.OUTSTANDING_BYTES_MAX
-            if replica.is_memory_tight:
-                self._set_tight(False, "there is no limit any more")
-            return
-        system = memory.system_limit_bytes(self._default_limit_bytes)
-        used = memory.resident_bytes()
-        if system is not None and memory.is_scarce(used, system):
+            self._limit = memory.limit_now()
+        limit, used = self._limit, memory.resident_bytes()
+        if memory.is_scarce(used, limit.own_bytes):
             memory.stop_hoarding()
-        allowance = self._budget.judge(replica.tree, used, limit, system)
+        allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         if allowance.is_tight and (not replica.is_memory_tight or replica.now_ms >= self._next_trim_ms):
             self._next_trim_ms = replica.now_ms + _TRIM_EVERY_MS
             memory.give_back()
             used = memory.resident_bytes()
-            allowance = self._budget.judge(replica.tree, used, limit, system)
-        replica.arrivals.room_bytes = max(0, limit - used)
+            allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
+        replica.memory.limit(limit.whole_bytes, allowance.room_bytes)
+        replica.reserve_bytes = memory.reserve_bytes(used, limit.whole_bytes)
+        replica.arrivals.room_bytes = max(0, limit.growth_bytes - used)
         replica.outstanding_bytes_max = allowance.outstanding_bytes_max
-        self.host.room_bytes = allowance.room_bytes
-        self._store.checkpoint.batch_bytes_max = allowance.batch_bytes_max
+        replica.listings.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.whole_bytes // _LISTINGS_PARTS)
+        self.host.room_bytes = max(0, allowance.room_bytes)
+        # A checkpoint in batches is slower, and a machine that is mostly empty has no need of that.
+        is_roomy = limit.is_machines and used < limit.whole_bytes // _ROOMY_PARTS
+        self._store.checkpoint.batch_bytes_max = None if is_roomy else allowance.batch_bytes_max
         if allowance.is_tight != replica.is_memory_tight:
-            self._set_tight(allowance.is_tight, f"{used >> 20} MiB of {limit >> 20} MiB", allowance.reserved_bytes)
+            figures = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
+            self._set_tight(allowance.is_tight, figures, allowance.reserved_bytes)
 
-    def _set_tight(self, is_tight: bool, figures: str, reserved_bytes: int = 0) -> None:
+    def _set_tight(self, is_tight: bool, figures: str, reserved_bytes: int) -> None:
         self.replica.is_memory_tight = is_tight
         self.member.heed_memory()
         advice = memory.advice(reserved_bytes) if is_tight else ""
@@ -341,10 +340,11 @@ async def open_service(config: Config, words_of: WordsOf) -> AsyncIterator[Servi
     try:
         _tell_recovery(at_start[0], (time.perf_counter() - started_s) * 1000)
         _tell_of_extension(config)
-        service = Service(config, auth, store, at_start[0], words_of)
-        at_start.clear()
-        _settle_interpreter()
-        yield service
+        with memory.limited_to(config.memory_bytes_max):
+            service = Service(config, auth, store, at_start[0], words_of)
+            at_start.clear()
+            _settle_interpreter()
+            yield service
     except* InvariantError as broken:
         if service is not None:
             crash_dump.keep(broken, store, service.replica.tree, service.member)

@@ -5,7 +5,8 @@ that no znode can have. A server that offers mirrors answers with a Stat, and al
 for that connection only.
 
 **Requests** have the opcode `MIRROR` and a `MirrorRequest`. Each takes effect when it is read, and gets an empty answer
-in its turn. The client chooses a `number` for each mirror of a connection.
+in its turn. The client chooses a `number` for each mirror of a connection. An OPEN for which the server has no memory
+now is answered with ThrottledOp.
 
     OPEN    start a stream of `path`. With the `zxid` and `ticket` of an earlier frame, go on after that frame.
     MORE    the client has dealt with `taken_bytes` more of the stream. The server sends `WINDOW_BYTES` ahead at most.

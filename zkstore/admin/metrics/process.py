@@ -12,7 +12,6 @@ jvm_gc_collection_seconds {gc="python"}     Python's collector of cyclic garbage
 from __future__ import annotations
 
 import gc
-import os
 import resource
 import sys
 import threading
@@ -76,9 +75,8 @@ class Process:
         )
 
     def _java(self) -> Iterator[Metric]:
-        limit = self._memory_bytes_max or memory.default_limit_bytes()
         resident = memory.resident_bytes()
-        allowed = limit or os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+        allowed = self._memory_bytes_max or memory.default_limit_bytes() or memory.machine_bytes()
         for name, meaning, heap, nonheap in (
             ("used", "resident memory, all counted as heap", resident, 0),
             ("committed", "resident memory, all counted as heap", resident, 0),

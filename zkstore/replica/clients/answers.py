@@ -35,9 +35,10 @@ _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConversationState.ENDED
+_COPIED_BYTES_MAX: Final = 1 << 13
 
 TOO_LATE: Final = 1 << 32
-"""In the place of an opcode, where no client can put it: a request that has waited too long to be carried out."""
+"""In the place of an opcode, where no client can put it: a request that is throttled and not carried out."""
 
 
 def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, body: Reader) -> None:
@@ -64,7 +65,10 @@ def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opc
     except TruncatedRecordError:
         conversation.answer(xid, zxid, MarshallingError.code, b"")
     else:
-        conversation.answer(xid, zxid, 0, answer)
+        if isinstance(answer, bytes):
+            conversation.answer(xid, zxid, 0, answer)
+        else:
+            conversation.answer_in_parts(xid, zxid, 0, answer)
 
 
 def answer_proposal(
@@ -100,6 +104,7 @@ def answer_sync(replica: ReplicaState, conversation: Conversation, sync: Pending
     sync.is_answered = True
     first = conversation.waiting.popleft()
     assert first is sync, f"{conversation!r} expected an answer to {first}, not to {sync}"
+    conversation.deferred_bytes -= len(sync.body)
     answer_read(replica, conversation, sync.xid, Opcode.SYNC, Reader(sync.body))
     answer_deferred(replica, conversation)
 
@@ -119,6 +124,7 @@ def defer(replica: ReplicaState, conversation: Conversation, xid: int, opcode: i
         answer_bytes = _multi_read_bytes(replica, body)
     elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(conversation.session_id)):
         answer_bytes = len(owned) * (len(next(iter(owned))) + 4)
+    answer_bytes += len(body)
     conversation.deferred_bytes += answer_bytes
     conversation.waiting.append(Deferred(xid, opcode, body, conversation.identities, answer_bytes))
 
@@ -158,15 +164,13 @@ def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
         conversation.deferred_bytes -= answer_bytes
         path = body[4:-1]
         record = tree.records.get(path) if opcode == _GET_DATA and body[:4] == pack_int32(len(path)) else None
-        if record is not None and path not in tree.special:
+        if record is not None and len(record) <= _COPIED_BYTES_MAX and path not in tree.special and not body[-1]:
             size = REPLY_BYTES + len(record)
             if not conversation.out:
                 replica.ready[conversation] = None
             conversation.out.append(REPLY.pack(size, xid, tree.zxid, 0) + record)
             conversation.out_bytes += 4 + size
             conversation.sent += 1
-            if body[-1]:
-                replica.watches.watch_data(path, conversation)
         else:
             now, conversation.identities = conversation.identities, identities
             answer_read(replica, conversation, xid, opcode, Reader(body))
@@ -174,6 +178,6 @@ def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
             if now is not identities and opcode in _SETTING_WATCHES:  # A log-in has overtaken the request.
                 events.release(replica, conversation)
         if waiting and conversation.out_bytes > conversation.unsent_bytes_max:
-            conversation.cut_off()
+            conversation.demand_reading()
     if waiting and type(waiting[0]) is Recall:
         waiting[0].begin()

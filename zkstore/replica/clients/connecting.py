@@ -20,6 +20,8 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest, ConnectResponse
 
 _EXPIRIES_PER_TICK: Final = 500  # so that thousands of sessions that end at once do not stop everybody else
+_ABANDONED_MAX: Final = 8_192  # local sessions beyond the number of connections, while memory is tight
+NO_MEMORY: Final = "the server has no memory for another session"
 CREATION: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
 """The body of a forwarded request for a new session: its timeout in ms, and its password."""
 
@@ -111,6 +113,9 @@ def _respond(replica: ReplicaState, conversation: Conversation, response: Connec
 
 
 def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: int) -> None:
+    if replica.is_memory_tight and len(replica.local) > len(replica.conversations) + _ABANDONED_MAX:
+        conversation.end(NO_MEMORY)
+        return
     session_id, password = new_id(replica), replica.make_password()
     replica.local.add(session_id, timeout_ms, password, replica.now_ms)
     conversation.is_local = True

@@ -12,9 +12,10 @@ from typing import Final
 
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.watches import EventType, WatchKind
+from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConversationState
 from zkstore.wire.responses import event_frame
 
 _SPENT: Final = {
@@ -36,7 +37,7 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
     for kind in _SPENT[event_type]:
         for watcher in replica.watches.one_shot_watchers(path, kind):
             if not hears(replica, watcher, acl):
-                watcher.withheld[kind, path] = event_type, acl
+                _keep(watcher, (kind, path), event_type, acl)
 
 
 def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: EventType, path: bytes) -> None:
@@ -50,7 +51,30 @@ def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: E
         conversation.tell(event_frame(event_type, path, _NO_ZXID))
     else:
         (kind,) = _SPENT[event_type]
-        conversation.withheld[kind, path] = event_type, acl
+        _keep(conversation, (kind, path), event_type, acl)
+
+
+def _keep(
+    conversation: Conversation, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
+) -> None:
+    if conversation.state is ConversationState.ENDED:
+        return  # It was closed just now, to make room for another one.
+    forget(conversation, key)
+    conversation.withheld[key] = event_type, acl
+    conversation.withheld_bytes += (size := _weight_bytes(key[1], acl))
+    conversation.took(size)
+
+
+def forget(conversation: Conversation, key: tuple[WatchKind, bytes]) -> None:
+    """Drop a withheld event, if there is one."""
+    kept = conversation.withheld.pop(key, None)
+    if kept is not None:
+        conversation.withheld_bytes -= _weight_bytes(key[1], kept[1])
+
+
+def _weight_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
+    """The ACL counts, because the znode may get another one."""
+    return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 
 
 def release(replica: ReplicaState, conversation: Conversation) -> None:
@@ -59,7 +83,7 @@ def release(replica: ReplicaState, conversation: Conversation) -> None:
     due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted serves the watches of data and of children.
     for (kind, path), (event_type, acl) in list(withheld.items()):
         if hears(replica, conversation, acl):
-            del withheld[kind, path]
+            forget(conversation, (kind, path))
             due[event_type, path] = None
     for event_type, path in due:
         conversation.tell(event_frame(event_type, path, _NO_ZXID))

@@ -45,6 +45,7 @@ class Recall:
         """Send the answer, and let the conversation go on; harmless if that has ended."""
         if self.is_wanted:
             self.conversation.waiting.popleft()
+            self.conversation.deferred_bytes -= len(self.body)
             self.conversation.answer(self.xid, self.replica.tree.zxid, code, body)
 
 
@@ -52,6 +53,7 @@ def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes
     """Put a request in line; nothing more is read of the connection until it is answered."""
     recall = Recall(replica, conversation, xid, body)
     conversation.waiting.append(recall)
+    conversation.deferred_bytes += len(body)
     conversation.paused = True
     if len(conversation.waiting) == 1:
         recall.begin()

@@ -142,6 +142,7 @@ def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable
     conversation.identities_bytes = identities_bytes(conversation.identities)
     replica.role.identified(conversation)
     replica.mirrors.identified(conversation)
+    replica.memory.count(conversation)
 
 
 def _outcome(error: AuthFailedError) -> str:

@@ -1,12 +1,14 @@
 """Everything a client can ask that changes nothing but its own watches: answered from the tree as it is.
 
 Each function takes the replica, the conversation, and the request's body; it returns the answer's body, or raises a
-RequestError. Reads do not validate paths: a bad path is just absent, as with ZooKeeper.
+RequestError. Reads do not validate paths: a bad path is just absent, as with ZooKeeper. A watch or a long answer
+for which the connection has no memory left is refused with SystemError.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import io
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from typing import Final
 
@@ -20,13 +22,15 @@ from zkstore.errors import (
     NotReadOnlyError,
     NoWatcherError,
     RequestError,
+    SystemFailureError,
 )
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.model.integers import pack_int32
 from zkstore.model.record import image_end, stat_bytes_of
 from zkstore.model.stat import STAT_BYTES
-from zkstore.model.watches import EventType
+from zkstore.model.watches import WATCH_BYTES, EventType
+from zkstore.replica import listings
 from zkstore.replica.clients import events
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.state import ReplicaState
@@ -56,6 +60,7 @@ def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> b
     if record is not None:
         _demand_read(replica, conversation, path)
     if watch:
+        _demand_watch(conversation, path)
         replica.watches.watch_data(path, conversation)
     if record is None:
         if path == PROBE:
@@ -70,6 +75,7 @@ def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) ->
     path = _path(path)
     record = _readable(replica, conversation, path)
     if watch:
+        _demand_watch(conversation, path)
         replica.watches.watch_data(path, conversation)
     return record[: image_end(record)]
 
@@ -79,19 +85,15 @@ def get_children(replica: ReplicaState, conversation: Conversation, body: Reader
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     _readable(replica, conversation, path)
-    if watch:
-        replica.watches.watch_children(path, conversation)
-    return _children(replica, path)
+    return _children(replica, conversation, path, watch=watch)
 
 
-def get_children2(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_children2(replica: ReplicaState, conversation: Conversation, body: Reader) -> tuple[bytes, bytes]:
     """getChildren2: the children's names and the Stat."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     record = _readable(replica, conversation, path)
-    if watch:
-        replica.watches.watch_children(path, conversation)
-    return _children(replica, path) + stat_bytes_of(record)
+    return _children(replica, conversation, path, watch=watch), stat_bytes_of(record)
 
 
 def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
@@ -141,7 +143,8 @@ def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Read
     """getEphemerals: this session's own, by a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(conversation.session_id, ())
-    return jute.buffers([path for path in owned if prefix.strip() in (b"", b"/") or path.startswith(prefix)])
+    found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
+    return listings.encode(found, 0, partial(_demand_answer, replica, conversation, prefix))
 
 
 def who_am_i(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
@@ -152,20 +155,25 @@ def who_am_i(replica: ReplicaState, conversation: Conversation, body: Reader) ->
 
 def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """multiRead: each operation for itself; watch flags are ignored."""
-    results = []
-    size = 0
+    results = io.BytesIO()
+    size = granted = 0
     for opcode, request in MultiRequest.decode(body, Opcode.MULTI_READ).ops:
         try:
             path = _path(request.path)
             record = _readable(replica, conversation, path)
         except RequestError as error:
-            results.append(encode_error(error.code))
+            results.write(encode_error(error.code))
             continue
-        answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, path)
+        answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, conversation, path)
         size += len(answer)
         _demand_bounded(replica, path, size)  # One small request may name a large znode a thousand times.
-        results.append(encode_result(opcode, answer))
-    return b"".join(results) + TERMINATOR
+        if size > granted:
+            granted = size + size // 8  # as the buffer grows
+            _demand_memory(conversation, granted, is_lasting=False)
+        results.write(encode_result(opcode, b""))
+        results.write(answer)
+    results.write(TERMINATOR)
+    return results.getvalue()
 
 
 # --- watches --------------------------------------------------------------------------------------
@@ -173,13 +181,17 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
 
 def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """setWatches: a reconnected client's watches; what happened while it was away is told, if it may hear it."""
-    _set_watches(replica, conversation, SetWatches.decode(body))
+    request = SetWatches.decode(body)
+    _demand_watches(conversation, request[1:])
+    _set_watches(replica, conversation, request)
     return b""
 
 
 def set_watches2(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """setWatches2: persistent ones, too; for these nothing is told."""
     request = SetWatches2.decode(body)
+    # A persistent watch stands in two tables, a recursive one in a table and an index.
+    _demand_watches(conversation, (*request[1:], request.persistent, request.persistent_recursive))
     for path in request.persistent:
         replica.watches.add_persistent(path, conversation, recursive=False)
     for path in request.persistent_recursive:
@@ -224,6 +236,7 @@ def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -
     path = _path(request.path)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
         raise MarshallingError(path)
+    _demand_memory(conversation, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
     replica.watches.add_persistent(path, conversation, recursive=request.mode == AddWatchMode.PERSISTENT_RECURSIVE)
     return pack_int32(0)
 
@@ -245,7 +258,7 @@ def remove_watches(replica: ReplicaState, conversation: Conversation, body: Read
     was_watched = replica.watches.remove(path, conversation, request.type)
     withheld = events.withheld_watches(conversation, path, request.type)
     for key in withheld:
-        del conversation.withheld[key]
+        events.forget(conversation, key)
     if not was_watched and not withheld:
         raise NoWatcherError(path)
     return b""
@@ -280,11 +293,39 @@ def _demand_read(replica: ReplicaState, conversation: Conversation, path: bytes)
         raise NoAuthError(path)
 
 
-def _children(replica: ReplicaState, parent: bytes) -> bytes:
-    """The vector of a znode's children's names."""
-    answer = replica.listings.of(parent)
+def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, *, watch: bool = False) -> bytes:
+    """The vector of a znode's children's names. A request that is refused leaves no watch."""
+    if watch:
+        _demand_watch(conversation, parent)
+    answer = replica.listings.of(parent, partial(_demand_answer, replica, conversation, parent))
     _demand_bounded(replica, parent, len(answer))
+    if watch:
+        replica.watches.watch_children(parent, conversation)
     return answer
+
+
+def _demand_watch(conversation: Conversation, path: bytes) -> None:
+    if not conversation.may_take(WATCH_BYTES + len(path)):
+        raise SystemFailureError(path)
+
+
+def _demand_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]) -> None:
+    """Clients ignore an error of setWatches, and would wait for events for ever. So a refusal ends the connection."""
+    size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
+    if not conversation.may_take(size):
+        conversation.end("the server has no memory for the watches that the client sets again")
+        raise SystemFailureError
+
+
+def _demand_answer(replica: ReplicaState, conversation: Conversation, path: bytes, size: int) -> None:
+    """A long answer is about to be made."""
+    _demand_bounded(replica, path, size)
+    _demand_memory(conversation, size, is_lasting=False)
+
+
+def _demand_memory(conversation: Conversation, size: int, *, is_lasting: bool) -> None:
+    if not conversation.may_take(size, is_lasting=is_lasting):
+        raise SystemFailureError
 
 
 def _demand_bounded(replica: ReplicaState, path: bytes, size: int) -> None:
@@ -294,7 +335,7 @@ def _demand_bounded(replica: ReplicaState, path: bytes, size: int) -> None:
         raise AnswerTooLargeError(path, size, size_max)
 
 
-READS: Final[dict[int, Callable[[ReplicaState, Conversation, Reader], bytes]]] = {
+READS: Final[dict[int, Callable[[ReplicaState, Conversation, Reader], bytes | tuple[bytes, ...]]]] = {
     Opcode.EXISTS: exists,
     Opcode.GET_DATA: get_data,
     Opcode.GET_CHILDREN: get_children,

@@ -15,8 +15,9 @@ from typing import Final
 from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model.integers import unpack_int32
+from zkstore.model.watches import WATCH_BYTES
 from zkstore.replica.clients import early_refusal, greeting, history_request
-from zkstore.replica.clients.answers import answer_read, defer, written_bytes
+from zkstore.replica.clients.answers import TOO_LATE, answer_read, defer, written_bytes
 from zkstore.replica.clients.greeting import LOGIN_AT, LOGINS, frame_length_complaint
 from zkstore.replica.clients.history_request import Recall
 from zkstore.replica.clients.identification import authenticate, negotiate_sasl
@@ -35,6 +36,7 @@ _make_deferred: Final = partial(tuple.__new__, Deferred)
 
 SOFT_UNSENT_BYTES: Final = 1 << 20  # answers that may wait before the next request is looked at
 _HELD_BYTES_MAX: Final = 1 << 20
+_SMALL_WRITE_BYTES: Final = 1 << 10
 MUCH_WRITTEN_BYTES: Final = 1 << 20  # less than that can be read back many times before it is much
 LOOK_EVERY: Final = 16  # that wait, for whether they are too many: asking costs a tenth of a write, few more do no harm
 LARGE_BYTES: Final = 1 << 13  # of these the second is looked at, too; after a single one pings are still answered
@@ -44,6 +46,7 @@ _GREETING: Final = ConversationState.GREETING
 _JOINING: Final = ConversationState.JOINING
 _PROVING: Final = ConversationState.PROVING
 _SERVING: Final = ConversationState.SERVING
+_ENDED: Final = ConversationState.ENDED
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _SET_DATA: Final = int(Opcode.SET_DATA)
 _QUICK_WRITES: Final = frozenset(map(int, (Opcode.SET_DATA, *PLAIN_CREATES)))
@@ -61,8 +64,11 @@ Serve = Callable[[ReplicaState, Conversation, bytes], None]
 def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
     """Whether bytes should stay in the socket until answers have gone out."""
     waiting = conversation.waiting
+    conversation.took()  # The inner loops queue requests and answers without counting them, and then ask here.
     return (
         conversation.out_bytes > SOFT_UNSENT_BYTES
+        or conversation in replica.stalled
+        or (conversation.state is _ENDED and conversation in replica.ready)
         or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
         or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
@@ -96,6 +102,7 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
             elif before is _JOINING:
                 conversation.inbox = data
             if conversation.state is before:
+                conversation.took()
                 return
             replica.joined.pop(conversation, None)
             data, conversation.inbox = conversation.inbox, b""
@@ -114,6 +121,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
     waiting = conversation.waiting
     if waiting and type(waiting[-1]) is Recall:
         conversation.inbox, conversation.paused = data, True
+        conversation.took()
         return
     if len(data) > LOGIN_AT and data[LOGIN_AT] in LOGINS and greeting.are_logins(data):
         if not role.has_session(conversation.session_id):
@@ -152,7 +160,11 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if opcode == _GET_DATA and path_length + 13 == length and not waiting:
             path = data[offset + 16 : stop - 1]
             record = records.get(path)
-            if record is not None and path not in special:
+            if (
+                record is not None
+                and path not in special
+                and (not data[stop - 1] or conversation.may_take(WATCH_BYTES + path_length))
+            ):
                 size = len(record)
                 out.append(_pack_reply(size + 16, xid, zxid, 0))
                 out.append(record)
@@ -165,6 +177,9 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
                     conversation.paused = True
                     break
                 continue
+        if replica.outstanding_bytes > replica.outstanding_bytes_max and _stalls(replica, conversation, opcode, length):
+            count -= 1
+            break
         start, offset = offset + 12, stop
         if (
             refuses_early
@@ -186,6 +201,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             size = 0 if record is None else len(record)
             if replica.outstanding_bytes > MUCH_WRITTEN_BYTES:
                 size = max(size, written_bytes(replica))
+            size += length if length > LARGE_BYTES else 0
             conversation.deferred_bytes += size
             waiting.append(_make_deferred((xid, opcode, data[start:stop], conversation.identities, size)))
         else:
@@ -206,6 +222,8 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             conversation.paused = True
             break
     conversation.inbox = data[offset:] if conversation.state is _SERVING else b""
+    if offset < end:
+        conversation.took()
     if count:
         conversation.received += count
         replica.figures.received += count
@@ -219,6 +237,20 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             conversation.last_latency_ms = 0
     if complaint is not None:
         raise ProtocolError(complaint)
+
+
+def _stalls(replica: ReplicaState, conversation: Conversation, opcode: int, length: int) -> bool:
+    """Too many bytes of writes are under way: leave this request for later if it is a write that adds much to them.
+
+    One small write of each client still passes. A request throttle keeps a queue of its own.
+    """
+    if opcode not in WRITES or replica.settings.requests is not None:
+        return False
+    if length <= _SMALL_WRITE_BYTES and not conversation.waiting:
+        return False
+    replica.stalled[conversation] = None
+    conversation.paused = True
+    return True
 
 
 def _carry_out(
@@ -242,11 +274,13 @@ def _carry_out(
         negotiate_sasl(replica, conversation, xid, Reader(data, start, stop))
     elif opcode == _SYNC and (sync := replica.role.sync(conversation, xid, data[start:stop])) is not None:
         conversation.waiting.append(sync)
+        conversation.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.remember is not None:
         history_request.ask(replica, conversation, xid, data[start:stop])
     else:
-        if opcode == MIRROR:  # at once, because a request that has waited is answered in the middle of a segment
-            replica.mirrors.ask(conversation, MirrorRequest.decode(Reader(data, start, stop)))
+        # A mirror's request is carried out at once, because one that has waited is answered in the middle of a segment.
+        if opcode == MIRROR and not replica.mirrors.ask(conversation, MirrorRequest.decode(Reader(data, start, stop))):
+            opcode = TOO_LATE  # Clients try again after this answer.
         if conversation.waiting:
             defer(replica, conversation, xid, opcode, data[start:stop])
         else:

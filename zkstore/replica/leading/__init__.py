@@ -2,5 +2,6 @@
 
 Read in this order: `prepare` makes a txn of a request; `leader` proposes txns, seals segments and keeps sessions' time.
 On the side: `reconfig` changes the members, `reaping` deletes containers and TTL znodes, `origins` logs where clients
-are, `memory_limit` refuses growth, and `downgrade` lets servers go back a release.
+are, `memory_limit` refuses growth, `reserve` lets small writes pass then, and `downgrade` lets servers go back a
+release.
 """

@@ -23,10 +23,10 @@ same zxids, if nobody else has seen them; any other leader that loses a proposal
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from struct import error as StructError
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from zkstore import limits
 from zkstore.errors import (
@@ -39,6 +39,7 @@ from zkstore.errors import (
     SystemFailureError,
     TruncatedRecordError,
 )
+from zkstore.model import acl as acls
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, SUPER, Identity
 from zkstore.model.integers import unpack_int32
@@ -52,9 +53,12 @@ from zkstore.model.txns import (
     SET_DATA,
     CloseSessionTxn,
     CreateSessionTxn,
+    CreateTxn,
     ErrorTxn,
     ReconfigTxn,
+    SetAclTxn,
     Txn,
+    parts_of,
 )
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
@@ -63,11 +67,11 @@ from zkstore.replica.conversation import Conversation
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
-from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation
+from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.outstanding import GONE, NEWBORN
-from zkstore.replica.proposal import Asker, Proposal, Remote
+from zkstore.replica.proposal import OPERATION_BYTES, Asker, Proposal, Remote
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConversationState, PendingSync, Waiting
@@ -109,10 +113,16 @@ _VERSION_MAX: Final = 0x7FFFFFFF
 # As attributes of their class these would cost every write 70 ns each, in Python 3.11.
 _SET_DATA_OPCODE: Final = int(Opcode.SET_DATA)
 _CREATE_SESSION_OPCODE: Final = int(Opcode.CREATE_SESSION)
-_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER})
-_GROWING: Final = frozenset(
-    {Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.SET_DATA}
-)
+_GROWING: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest | SetAclRequest]]] = {
+    Opcode.CREATE: CreateRequest,
+    Opcode.CREATE2: CreateRequest,
+    Opcode.CREATE_CONTAINER: CreateRequest,
+    Opcode.CREATE_TTL: CreateTtlRequest,
+    Opcode.SET_DATA: SetDataRequest,
+    Opcode.SET_ACL: SetAclRequest,
+}
+_SWAMPED_TIMES: Final = 4
+_SHORT_ACL_BYTES: Final = 512
 _EXPIRIES_PER_TICK: Final = 500  # so that thousands of sessions that end at once do not stop everybody else
 
 Claims: TypeAlias = "dict[int, tuple[Claim, ...]]"
@@ -188,6 +198,7 @@ class Leading:
             enforce_quota=settings.enforce_quota,
             guards_config=reconfiguration.members is not None,
             may_overflow=partial(reconfiguration.may_write, versions.OVERFLOWING),
+            frame_bytes_max=settings.frame_bytes_max,
         )
         self._outstanding = replica.outstanding
         self._open: list[Proposal] = []
@@ -255,13 +266,17 @@ class Leading:
         txn: Txn
         try:
             if opcode == Opcode.MULTI:
-                request = MultiRequest.decode(body)
-                operations = tuple(operation.opcode for operation in request.ops)
-                if replica.refuses_growth and not _GROWING.isdisjoint(operations):
-                    raise SystemFailureError
-                txn = self.prepare.multi(asking, request)
+                multi = MultiRequest.decode(body)
+                operations = tuple(operation.opcode for operation in multi.ops)
+                requests = [operation.request for operation in multi.ops]
+                txn = self._within_memory(asker, requests, size, partial(self.prepare.multi, asking, multi))
+            elif opcode in _GROWING:
+                request = _GROWING[opcode].decode(body)
+                txn = self._within_memory(
+                    asker, (request,), size, partial(self.prepare.change, asking, opcode, request)
+                )
             else:
-                txn = self._prepare_one(asking, opcode, body)
+                txn = self._prepare_other(asking, opcode, body)
         except MultiFailedError as failed:
             txn = _error_txn(asking, failed.cause.code)
             failure = (0, _failed_multi(len(operations), failed))
@@ -274,6 +289,7 @@ class Leading:
             txn = _error_txn(asking, MarshallingError.code)
             failure = (MarshallingError.code, b"")
         proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, operations, failure, size)
+        proposal.size += OPERATION_BYTES * len(operations) + _acl_weight_bytes(txn)
         if replica.audit is not None:
             proposal.request = body.data[body.end - size : body.end]
         self.propose(proposal)
@@ -364,20 +380,25 @@ class Leading:
                     return proposal
         return self.propose_request(asker, xid, opcode, Reader(data, start, stop))
 
-    def _prepare_one(self, asking: Asking, opcode: int, body: Reader) -> Txn:
+    def _within_memory(self, asker: Asker, requests: Sequence[object], size: int, prepare: Callable[[], Txn]) -> Txn:
+        """The txn of a write of `size` bytes that may grow the tree. Raises SystemFailureError for want of memory."""
+        replica, reserve = self.replica, self._memory_limit.reserve
+        if replica.outstanding_bytes > _SWAMPED_TIMES * replica.outstanding_bytes_max:
+            # Clients wait long before that, by their requests' length. But that does not show what `auth` expands to.
+            expanded = sum(stored_acl_bytes(request, asker.identities) for request in requests)
+            if expanded > 2 * size + _SHORT_ACL_BYTES:
+                raise SystemFailureError
+        if reserve is None:
+            return prepare()
+        costs = reserve.demand(asker, requests)
+        txn = prepare()
+        reserve.draw(asker, txn, costs)
+        return txn
+
+    def _prepare_other(self, asking: Asking, opcode: int, body: Reader) -> Txn:
         prepare = self.prepare
-        if self.replica.refuses_growth and opcode in _GROWING:
-            raise SystemFailureError
-        if opcode in _CREATES:
-            return prepare.create(asking, opcode, CreateRequest.decode(body))
-        if opcode == Opcode.SET_DATA:
-            return prepare.set_data(asking, SetDataRequest.decode(body))
-        if opcode == Opcode.CREATE_TTL:
-            return prepare.create(asking, opcode, CreateTtlRequest.decode(body))
         if opcode == Opcode.DELETE:
             return prepare.delete(asking, DeleteRequest.decode(body))
-        if opcode == Opcode.SET_ACL:
-            return prepare.set_acl(asking, SetAclRequest.decode(body))
         if opcode == Opcode.RECONFIG:
             return self.reconfiguration.prepare(asking, ReconfigRequest.decode(body), prepare)
         assert opcode == Opcode.CLOSE_SESSION, f"opcode {opcode} is no write"
@@ -390,6 +411,8 @@ class Leading:
         self.proposed_zxid += 1
         self._open.append(proposal)
         replica.outstanding_bytes += proposal.size
+        if self._memory_limit.reserve is not None:
+            self._memory_limit.reserve.give_back(cast("Txn", proposal.txn))  # Bare fields do not come this way.
 
     def _fail(self, asker: Asker, xid: int, opcode: int, code: int, size: int) -> None:
         """Propose the failure of a request that is not even looked at."""
@@ -427,6 +450,8 @@ class Leading:
         if not proposals:
             return None
         replica = self.replica
+        if replica.outstanding_bytes > replica.outstanding_bytes_max < replica.pending_bytes:
+            return None  # Each segment is a copy of its txns, and every learner holds it, too.
         if (
             len(proposals) > limits.SEGMENT_TXNS_MAX
             or replica.outstanding_bytes > limits.SEGMENT_BYTES_MAX
@@ -637,9 +662,16 @@ class Leading:
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
         """A client of this server asks for a new session."""
         session_id = connecting.new_id(self.replica)
+        if not self._has_room_for(session_id, conversation):
+            conversation.end(connecting.NO_MEMORY)
+            return
         self.tell_origin(session_id, conversation)
         conversation.state = ConversationState.JOINING
         self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
+
+    def _has_room_for(self, session_id: int, asker: Asker) -> bool:
+        reserve = self._memory_limit.reserve
+        return reserve is None or reserve.admit(session_id, asker)
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """A client has come to this server, and asks for its session."""
@@ -671,6 +703,9 @@ class Leading:
         except StructError as error:
             raise PeerMessageError(f"{len(body)} bytes do not ask for a session") from error
         if remote.session_id in self.replica.tree.sessions or remote.session_id in self.opening:
+            self._fail(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+        elif not self._has_room_for(remote.session_id, remote):
+            self.origins.forget(remote.session_id)
             self._fail(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
@@ -823,6 +858,15 @@ def _count_within(proposals: list[Proposal]) -> int:
         if size > limits.SEGMENT_BYTES_MAX and count:
             return count
     return min(len(proposals), limits.SEGMENT_TXNS_MAX)
+
+
+def _acl_weight_bytes(txn: Txn) -> int:
+    """The memory of the ACLs in a txn, which may be far longer than in its request."""
+    size = 0
+    for part in parts_of(txn):
+        if (type(part) is CreateTxn or type(part) is SetAclTxn) and part.acl is not None:
+            size += acls.expanded_bytes(part.acl)
+    return acls.MEMORY_PER_BYTE * size
 
 
 def _error_txn(asking: Asking, code: int) -> ErrorTxn:

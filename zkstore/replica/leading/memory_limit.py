@@ -12,22 +12,32 @@ not decide how much all others may keep.
 
 from __future__ import annotations
 
+from zkstore.replica.leading.reserve import Reserve
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.zab.membership import Membership
 
 
 class MemoryLimit:
-    """What learners have said; `Replica.refuses_growth` is what follows from it."""
+    """What learners have said; `Replica.refuses_growth` is what follows from it.
 
-    __slots__ = ("_ensemble", "_replica", "_reported", "_tight")
+    Attributes:
+        reserve: for small writes, while growth is refused; else None.
+    """
+
+    __slots__ = ("_ensemble", "_replica", "_reported", "_tight", "reserve")
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers) -> None:
         self._replica = replica
         self._ensemble = ensemble
         self._tight: set[int] = set()
         self._reported: list[int] = []
-        replica.refuses_growth = replica.is_memory_tight
+        self.reserve: Reserve | None = None
+        self._refuse(replica.is_memory_tight)
+
+    def _refuse(self, refuses_growth: bool) -> None:
+        self._replica.refuses_growth = refuses_growth
+        self.reserve = (self.reserve or Reserve(self._replica)) if refuses_growth else None
 
     def heard(self, server_id: int, *, is_tight: bool) -> None:
         """A learner has said how it is."""
@@ -42,7 +52,7 @@ class MemoryLimit:
         if self._tight:
             self._tight &= self._ensemble.in_step()
         tight_voters = sorted(self._tight & members.voters) if members is not None else []
-        replica.refuses_growth = replica.is_memory_tight or bool(tight_voters)
+        self._refuse(replica.is_memory_tight or bool(tight_voters))
         if tight_voters != self._reported:
             self._reported = tight_voters
             if tight_voters:

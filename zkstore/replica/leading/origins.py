@@ -7,12 +7,17 @@ after every `limits.ORIGINS_AGAIN_BYTES` of log.
 
 from __future__ import annotations
 
+from hashlib import blake2b
 from itertools import islice
+from typing import Final
 
 from zkstore import limits
 from zkstore.model import origins
 from zkstore.model.acl import Identity
 from zkstore.model.origins import AS_BEFORE, OriginNote
+
+_KEPT_LETTERS_MAX: Final = 1_000
+_KEPT_IDENTITIES_MAX: Final = 8
 
 NotedOrigin = tuple[tuple[Identity, ...], int]
 """A connection's identities, and the port it comes from."""
@@ -36,7 +41,7 @@ class Origins:
 
     def tell(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """From `zxid` on a session's client has this address and these identities."""
-        origin = identities, port
+        origin = _kept(identities), port
         if self.noted.get(session_id) == origin:
             return
         if session_id not in self.noted and self._noted_before.get(session_id) == origin:
@@ -65,3 +70,10 @@ class Origins:
         self._bytes = 0
         self._noted_before, self.noted = self.noted, {}
         return True
+
+
+def _kept(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
+    """What is remembered to see a change. It outlives the connection, so a hash stands for long identities."""
+    if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_LETTERS_MAX:
+        return identities
+    return (Identity("", blake2b(repr(identities).encode(), digest_size=16).hexdigest()),)

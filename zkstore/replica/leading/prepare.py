@@ -12,10 +12,12 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final, NamedTuple
 
+from zkstore import limits
 from zkstore.errors import (
     BadArgumentsError,
     BadVersionError,
     EphemeralOnLocalSessionError,
+    InvalidAclError,
     MarshallingError,
     NoAuthError,
     NoChildrenForEphemeralsError,
@@ -68,6 +70,7 @@ _SEQUENTIAL: Final = frozenset(
     {CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL}
 )
 _TTL: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
+_WITH_ACL: Final = (CreateRequest, CreateTtlRequest, SetAclRequest)
 
 _make_create: Final = partial(tuple.__new__, CreateTxn)
 
@@ -111,6 +114,7 @@ class Preparation:
         "_extended_types",
         "_guards_config",
         "_may_overflow",
+        "_multi_acl_bytes_max",
         "_outstanding",
         "_skip_acl",
         "_tree",
@@ -128,7 +132,9 @@ class Preparation:
         enforce_quota: bool = False,
         guards_config: bool = False,
         may_overflow: Callable[[], bool] = lambda: True,
+        frame_bytes_max: int = limits.FRAME_BYTES_MAX,
     ) -> None:
+        self._multi_acl_bytes_max = limits.MULTI_ACL_FRAMES_MAX * max(frame_bytes_max, limits.FRAME_BYTES_MAX)
         self._tree = tree
         self._enforce_quota = enforce_quota
         self._guards_config = guards_config
@@ -272,10 +278,17 @@ class Preparation:
         Raises MultiFailedError with nothing noted, or MarshallingError where an operation cannot be understood.
         """
         changes: list[Change] = []
+        acl_bytes = 0
         self._outstanding.begin()
         for index, (opcode, operation) in enumerate(request.ops):
             try:
-                change = self._operation(asking, opcode, operation)
+                acl_bytes += stored_acl_bytes(operation, asking.identities)
+                if acl_bytes > self._multi_acl_bytes_max:
+                    raise InvalidAclError(operation.path)
+                if isinstance(operation, CheckVersionRequest):
+                    self.check(asking, operation)
+                else:
+                    changes.append(self.change(asking, opcode, operation))
             except RequestError as cause:
                 self._outstanding.take_back()
                 for taken_back in changes:
@@ -284,21 +297,19 @@ class Preparation:
                 if isinstance(cause, MarshallingError):
                     raise  # The request makes no sense, so it fails as a whole.
                 raise MultiFailedError(index, cause) from cause
-            if change is not None:
-                changes.append(change)
         self._outstanding.keep()
         return MultiTxn(MULTI, asking.session_id, asking.cxid, asking.time_ms, tuple(changes))
 
-    def _operation(self, asking: Asking, opcode: int, request: object) -> Change | None:
+    def change(self, asking: Asking, opcode: int, request: object) -> Change:
+        """The txn of any request that changes one znode."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return self.create(asking, opcode, request)
         if isinstance(request, DeleteRequest):
             return self.delete(asking, request)
         if isinstance(request, SetDataRequest):
             return self.set_data(asking, request)
-        assert isinstance(request, CheckVersionRequest), f"{request!r} does not belong into a multi"
-        self.check(asking, request)
-        return None
+        assert isinstance(request, SetAclRequest), f"{request!r} changes no znode"
+        return self.set_acl(asking, request)
 
     # --- the server's own -------------------------------------------------------------------------
 
@@ -359,6 +370,13 @@ class Preparation:
     def _demand(self, permission: int, acl: tuple[Acl, ...], asking: Asking, path: bytes) -> None:
         if not (self._skip_acl or acls.allows(acl, permission, asking.identities, self._any_sasl_user)):
             raise NoAuthError(path)
+
+
+def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> int:
+    """The length of the ACL that an operation would store; 0 for the open one, which takes no room."""
+    if isinstance(request, _WITH_ACL) and request.acl != OPEN_ACL:
+        return acls.expanded_bytes(request.acl or (), identities)
+    return 0
 
 
 def _stored_owner(asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:

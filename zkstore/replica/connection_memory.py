@@ -1,0 +1,203 @@
+"""The memory that all connections hold together, and who has to yield when that is too much.
+
+A connection holds half-received requests, requests that wait, unsent answers and events, identities, watches and
+mirrors. `_weigh` adds these up. Nothing is booked when memory is freed, so no count can drift: a connection is weighed
+anew whenever it has grown by an eighth, and all are before anybody suffers.
+
+    near the limit    the connections that hold the most are refused further watches, mirrors and long answers
+    at the limit      the connection that holds the most is closed; its session lives on
+
+So a client that holds little is always served. The tree is not counted here; see `leading.reserve`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import Final, Protocol
+
+from zkstore import limits
+from zkstore.model.watches import Watches
+from zkstore.replica.conversation import Conversation
+from zkstore.replica.mirrors import Mirrors
+
+_UNCOUNTED_BYTES: Final = 4 << 10  # A connection that stays below this is never weighed.
+_LITTLE_BYTES: Final = 16 << 10
+_SLACK_PARTS: Final = 8
+_FRAME_BYTES: Final = 48  # what Python needs beside a frame's bytes
+_IDENTITY_BYTES: Final = 128
+_LONG_BYTES: Final = 64 << 10
+_FEW_FRAMES: Final = 64
+_WEIGHED_PER_MS: Final = 20  # Weighing one takes some microseconds, so this costs a twentieth of the time at most.
+
+
+class Weighed(Protocol):
+    """What this module needs of a `ReplicaState`."""
+
+    now_ms: int
+    frame_bytes_max: int
+    watches: Watches[Conversation]
+    mirrors: Mirrors
+
+    def notice(self, text: str) -> None:
+        """A message for the operator."""
+
+
+class ConnectionMemory:
+    """The connections of one server, from when they are accepted until their sockets are closed.
+
+    Attributes:
+        bytes_max: what they may hold together; None until the server has called `limit`.
+        counted_bytes: what they hold at most; some of it may have been freed since.
+    """
+
+    __slots__ = (
+        "_counted", "_largest_bytes", "_lasting_bytes_max", "_margin_bytes", "_notice_due_ms", "_recount_due_ms",
+        "_replica", "bytes_max", "counted_bytes",
+    )  # fmt: skip
+
+    def __init__(self, replica: Weighed) -> None:
+        self.bytes_max: int | None = None
+        self.counted_bytes = 0
+        self._replica = replica
+        self._counted: dict[Conversation, int] = {}
+        self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
+        self._recount_due_ms = self._notice_due_ms = 0
+
+    def limit(self, server_bytes_max: int, room_bytes: int) -> None:
+        """Set the limit from the server's. `room_bytes` are left until the tree may not grow; below 0 past that."""
+        least = min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, limits.UNSENT_BYTES_MAX * 2)
+        most = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
+        is_first = self.bytes_max is None
+        if is_first or (room_bytes < most and self._is_recount_due()):
+            self.bytes_max = most
+            self._recount()
+        self.bytes_max = max(least, min(most, self.counted_bytes + max(0, room_bytes + least)))
+        self._margin_bytes = least // _SLACK_PARTS
+        # Watches and mirrors stay, so they stop early: they must leave room for answers, and not stop the tree.
+        self._lasting_bytes_max = max(self.bytes_max // 2, self.bytes_max - least - 2 * self._margin_bytes)
+
+    def refusal(self, fixed_bytes: int) -> str | None:
+        """Why no further connection fits, that needs so much while it is idle; None if it does."""
+        if self.bytes_max is None or (len(self._counted) + 1) * fixed_bytes <= self._lasting_bytes_max:
+            return None
+        return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
+
+    def enter(self, conversation: Conversation) -> None:
+        """Count a new connection."""
+        self._counted[conversation] = 0
+        self.count(conversation)
+
+    def forget(self, conversation: Conversation) -> None:
+        """Stop counting a connection whose socket is closed."""
+        self.counted_bytes -= self._counted.pop(conversation, 0)
+
+    @property
+    def unsent_bytes_max(self) -> int:
+        """A client with more unsent answers than this does not read them, however much memory there is."""
+        return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
+
+    def count(self, conversation: Conversation) -> None:
+        """Weigh a connection that has grown. That may end any connection, also this one."""
+        if self.bytes_max is None:
+            conversation.unsent_bytes_max = self.unsent_bytes_max
+        elif conversation in self._counted:
+            held = self._weigh(conversation)
+            self._book(conversation, held, held // _SLACK_PARTS)
+            if self.counted_bytes > self.bytes_max:
+                self._make_room(self.bytes_max - self._margin_bytes)
+
+    def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
+        """Whether a connection may take so much more. Connections that hold far more are closed to make room."""
+        if self.bytes_max is None or conversation not in self._counted:
+            self.count(conversation)
+            return conversation in self._counted
+        held = self._weigh(conversation)
+        self._book(conversation, held, 0)
+        full = self.bytes_max - self._margin_bytes
+        most = self._lasting_bytes_max if is_lasting else full
+        if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
+            self._recount()
+        if self.counted_bytes + size > most and held + size > max(_LITTLE_BYTES, self._largest_bytes // 2):
+            conversation.unsent_bytes_max = 0  # Its next request comes here again.
+            self._tell_of_refusal(conversation, held, size)
+            return False
+        if self.counted_bytes + size > self.bytes_max:
+            self._make_room(full - size)
+        if conversation not in self._counted:
+            return False
+        self._book(conversation, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
+        return True
+
+    def _weigh(self, conversation: Conversation) -> int:
+        """What a connection holds beyond what an idle one does."""
+        out, replica = conversation.out, self._replica
+        return (
+            conversation.queued_bytes
+            + (len(out) * _FRAME_BYTES + _sent_bytes(conversation) if out else 0)
+            + sum([_IDENTITY_BYTES + name.__sizeof__() for _, name in conversation.identities[1:]])
+            + conversation.withheld_bytes
+            + replica.watches.weight_bytes(conversation)
+            + replica.mirrors.weight_bytes(conversation)
+        )
+
+    def _book(self, conversation: Conversation, held: int, slack: int) -> None:
+        """Count what it holds, and the `slack` by which it may grow before it is weighed again."""
+        counted = conversation.fixed_bytes + held + slack
+        self.counted_bytes += counted - self._counted[conversation]
+        self._counted[conversation] = counted
+        conversation.unsent_bytes_max = min(conversation.queued_bytes + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
+
+    def _is_recount_due(self) -> bool:
+        return self._replica.now_ms >= self._recount_due_ms
+
+    def _recount(self) -> dict[Conversation, int]:
+        """Weigh all, and return their weights. A long value or listing that waits for many clients counts once."""
+        self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _WEIGHED_PER_MS
+        weights = {conversation: self._weigh(conversation) for conversation in self._counted}
+        seen: set[int] = set()
+        for conversation, held in weights.items():
+            shared = 0
+            if conversation.out_bytes and len(conversation.out) <= _FEW_FRAMES:
+                for frame in conversation.out:
+                    shared += len(frame) if len(frame) > _LONG_BYTES and id(frame) in seen else 0
+                    seen.add(id(frame))
+            self._book(conversation, max(0, held - shared), 0)
+        self._largest_bytes = max(weights.values(), default=0)
+        return weights
+
+    def _make_room(self, most: int) -> None:
+        """Close the largest connections until the rest hold `most`. They are taken from the address that holds the
+        most, so that a client gains nothing by spreading its load over many connections."""
+        weights = self._recount()
+        if self.counted_bytes <= most:
+            return
+        by_host: defaultdict[str, list[Conversation]] = defaultdict(list)
+        totals: Counter[str] = Counter()
+        for conversation in sorted(weights, key=weights.__getitem__):
+            by_host[conversation.peer[0]].append(conversation)
+            totals[conversation.peer[0]] += weights[conversation]
+        while self.counted_bytes > most and totals:
+            host = max(totals, key=totals.__getitem__)
+            largest = by_host[host].pop()
+            totals[host] -= weights[largest]
+            if not by_host[host]:
+                del totals[host]
+            self.forget(largest)
+            largest.cut_off(f"memory is short, and this connection holds the most: {weights[largest]} bytes")
+        self._largest_bytes = max((weights[left[-1]] for left in by_host.values() if left), default=0)
+
+    def _tell_of_refusal(self, conversation: Conversation, held: int, size: int) -> None:
+        replica = self._replica
+        if replica.now_ms >= self._notice_due_ms:
+            self._notice_due_ms = replica.now_ms + limits.MEMORY_NOTICE_EVERY_MS
+            host, port = conversation.peer
+            replica.notice(
+                f"memory: a watch, mirror or long answer is refused to {host}:{port}, which holds {held} bytes and asks"
+                f" for {size} more; all connections hold {self.counted_bytes} of {self.bytes_max}"
+            )
+
+
+def _sent_bytes(conversation: Conversation) -> int:
+    """A frame stays in memory until its last byte is sent."""
+    out = conversation.out
+    return max(0, sum(map(len, out)) - conversation.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])

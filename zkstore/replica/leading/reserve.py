@@ -1,0 +1,146 @@
+"""What clients may still write while the tree may not grow: small writes, out of a reserve of memory.
+
+The client that has filled the tree must not stop its neighbours' locks and registrations. So each session may draw a
+small part of what is left of the reserve, and gets that back when the znode is deleted. A small value that is replaced
+by one of the same length costs nothing.
+
+Connecting again gains little. Sessions that began after the tree was full have a half of the reserve for themselves,
+and smaller parts of it; and one address never gets all of a half.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.errors import SystemFailureError
+from zkstore.model import acl as acls
+from zkstore.model.acl import Identity
+from zkstore.model.record import IMAGE_OVERHEAD, image_end
+from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
+from zkstore.replica.leading.prepare import stored_acl_bytes
+from zkstore.replica.proposal import Asker
+from zkstore.replica.state import ReplicaState
+from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
+
+_ZNODE_BYTES: Final = 500  # beside its path and data, with what is noted of it here
+_NOTE_BYTES: Final = 200
+_SESSION_BYTES: Final = 1 << 10
+_SESSIONS_BYTES_MIN: Final = 8 << 20
+_OLD_PARTS: Final = 64
+_NEW_PARTS: Final = 512
+
+
+class _Pool:
+    """What the clients at each address have drawn of one part of the reserve."""
+
+    __slots__ = ("_by_host", "_drawn_bytes")
+
+    def __init__(self) -> None:
+        self._by_host: Counter[str] = Counter()
+        self._drawn_bytes = 0
+
+    def left_bytes(self, size: int, host: str) -> int:
+        """What is left for an address, if the pool has this size. One address alone gets three quarters."""
+        return size - self._drawn_bytes - self._by_host[host] // 3
+
+    def draw(self, host: str, size: int) -> None:
+        """Take so much, or give it back if it is below 0."""
+        self._drawn_bytes += size
+        self._by_host[host] += size
+        if not self._by_host[host]:
+            del self._by_host[host]
+
+
+class _Drawn(NamedTuple):
+    """What one write has drawn for a znode, and how long a value that has paid for."""
+
+    pool: _Pool
+    host: str
+    session_id: int
+    size: int
+    data_bytes: int
+
+
+class Reserve:
+    """Who has drawn what since the tree may not grow. `ReplicaState.reserve_bytes` is its size."""
+
+    __slots__ = ("_by_path", "_by_session", "_new", "_newcomers", "_old", "_replica", "_sessions")
+
+    def __init__(self, replica: ReplicaState) -> None:
+        self._replica = replica
+        self._old, self._new, self._sessions = _Pool(), _Pool(), _Pool()
+        self._newcomers: dict[int, str] = {}  # the sessions that have begun since, with their addresses
+        self._by_session: Counter[int] = Counter()
+        self._by_path: dict[bytes, list[_Drawn]] = {}
+
+    def admit(self, session_id: int, asker: Asker) -> bool:
+        """Whether a new session may begin. There is always room for some, or nobody could come to delete znodes."""
+        host = _host_of(asker)
+        if self._sessions.left_bytes(max(self._replica.reserve_bytes, _SESSIONS_BYTES_MIN), host) < _SESSION_BYTES:
+            return False
+        self._sessions.draw(host, _SESSION_BYTES)
+        self._newcomers[session_id] = host
+        return True
+
+    def demand(self, asker: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
+        """What these operations of one write cost, for `draw`. Raises SystemFailureError if that is too much."""
+        costs = [self._cost(each, asker.identities) for each in requests if type(each) is not CheckVersionRequest]
+        if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
+            raise SystemFailureError  # The server is past its limit, and a checkpoint may keep the old value.
+        if size := sum(size for size, _ in costs):
+            pool = self._pool_of(asker)
+            left = pool.left_bytes(self._replica.reserve_bytes // 2, _host_of(asker))
+            if self._by_session[asker.session_id] + size > left // (_OLD_PARTS if pool is self._old else _NEW_PARTS):
+                raise SystemFailureError
+        return costs
+
+    def draw(self, asker: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
+        """Book a write that has passed `demand`, and all other checks."""
+        pool, host = self._pool_of(asker), _host_of(asker)
+        for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
+            if size:
+                self._by_path.setdefault(path, []).append(_Drawn(pool, host, asker.session_id, size, data_bytes))
+                self._by_session[asker.session_id] += size
+                pool.draw(host, size)
+
+    def give_back(self, txn: Txn) -> None:
+        """Return what was drawn for the znodes that a txn deletes, and for the session that it ends."""
+        if isinstance(txn, CloseSessionTxn) and txn.session_id in self._newcomers:
+            self._sessions.draw(self._newcomers.pop(txn.session_id), -_SESSION_BYTES)
+        # In a multi the last change of a znode counts: it may delete one, and create it again.
+        last = {path: part for part in parts_of(txn) for path in paths_of(part) if path in self._by_path}
+        for path, part in last.items():
+            if isinstance(part, DeleteTxn | CloseSessionTxn):
+                for drawn in self._by_path.pop(path):
+                    drawn.pool.draw(drawn.host, -drawn.size)
+                    self._by_session[drawn.session_id] -= drawn.size
+                    if not self._by_session[drawn.session_id]:
+                        del self._by_session[drawn.session_id]
+
+    def _pool_of(self, asker: Asker) -> _Pool:
+        return self._new if asker.is_local or asker.session_id in self._newcomers else self._old
+
+    def _cost(self, request: object, identities: tuple[Identity, ...]) -> tuple[int, int]:
+        """The memory that an operation adds to the tree, and the length of the value that it writes."""
+        acl_bytes = acls.MEMORY_PER_BYTE * stored_acl_bytes(request, identities)
+        if isinstance(request, CreateRequest | CreateTtlRequest):
+            data_bytes = len(request.data or b"")
+            return _ZNODE_BYTES + len(request.path or b"") + data_bytes + acl_bytes, data_bytes
+        if isinstance(request, SetAclRequest):
+            return acl_bytes and _NOTE_BYTES + len(request.path or b"") + acl_bytes, 0
+        if not isinstance(request, SetDataRequest):
+            return 0, 0
+        path, data_bytes = request.path or b"", len(request.data or b"")
+        more = data_bytes
+        if data_bytes <= limits.SMALL_VALUE_BYTES_MAX:
+            record = self._replica.tree.records.get(path)
+            now = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            more -= max(now, *(drawn.data_bytes for drawn in self._by_path.get(path, ())), 0)
+        return (_NOTE_BYTES + len(path) + more if more > 0 else 0), data_bytes
+
+
+def _host_of(asker: Asker) -> str:
+    return asker.identities[0].id if asker.identities else ""
