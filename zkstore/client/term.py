@@ -68,6 +68,11 @@ class Term:
         """Whether the session has ended or is past its deadline. It reads the clock, so it is right after a pause."""
         return self._life.time_left_s == 0
 
+    @property
+    def _is_closed(self) -> bool:
+        """Whether the program has closed the client, so that what ends with it is no cause for a warning."""
+        return self._session._is_closing
+
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback` in the loop when the term ends, or now if it has. Returns a function that undoes this."""
         self._session.heed_deadline()

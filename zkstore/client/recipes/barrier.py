@@ -36,7 +36,7 @@ _ROUND: Final = re.compile(f"({NUMBER}) ({NUMBER})".encode())
 _WAITING, _ENTERED, _DONE, _RELEASED = range(4)
 """The version of a member's znode. One transaction moves all members of a round to _ENTERED, and one to _RELEASED."""
 
-_log = logging.getLogger("zkstore.client")
+_log = logging.getLogger(__name__)
 
 
 class Barrier(Site):
@@ -226,7 +226,9 @@ class _Arrival:
         self._round = b""
 
     def _broken(self, reason: str) -> BarrierBrokenError:
-        return BarrierBrokenError(f"the round at the double barrier {self._path} is broken: {reason}")
+        error = BarrierBrokenError(f"the round at the double barrier {self._path} is broken: {reason}")
+        _log.warning("%s", error)
+        return error
 
     async def _look(self) -> tuple[dict[str, int], int]:
         """All members with their numbers, the oldest first; and the own state, which is read later than they are."""

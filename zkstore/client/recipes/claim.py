@@ -2,6 +2,10 @@
 
 A task of the client's does all the asking. The user's task only waits for it, and withdraws the claim without an
 `await`. So no cancellation can interrupt a request half-way, not even asyncio's own, which ignores shields.
+
+A waiter whose predecessor has gone usually has to read the line again, since the predecessor may have given up. That
+makes a long line quadratic. So a holder that came from a long line leaves a mark as it releases, and its successor
+watches for it: the mark proves that nobody else was ahead. After a holder that leaves none, it reads the line.
 """
 
 from __future__ import annotations
@@ -9,17 +13,18 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import anyio
 
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.contenders import blocker_of, in_order
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.protected import Lookout, ProtectedZnode, children_or_none, retry
+from zkstore.client.recipes.protected import Lookout, ProtectedZnode, children_or_none, mark_of, retry
 from zkstore.client.recipes.shapes import Place
 from zkstore.errors import ConfigError, NoNodeError, SessionLostError, ZkStoreError
 from zkstore.model.acl import Acl
+from zkstore.model.watches import EventType
 
 if TYPE_CHECKING:
     from zkstore.client.term import Term
@@ -27,7 +32,26 @@ if TYPE_CHECKING:
 _WATCH_OWN_AFTER_S: Final = 0.02
 """A contender watches its own znode only after so long. Before that, its next listing or delete shows a deletion."""
 
-_log = logging.getLogger("zkstore.client")
+_LONG_LINE: Final = 8
+"""Shorter lines are cheap to read."""
+
+_log = logging.getLogger(__name__)
+
+
+class _TurnProof(NamedTuple):
+    """The watch and the event, if any, that prove a waiter's turn without another look at the line."""
+
+    lookout: Lookout | None = None
+    event: EventType | None = None
+
+    @property
+    def has_come(self) -> bool:
+        return self.lookout is not None and self.lookout.heard == self.event
+
+
+def _leaves_mark(place: Place, position: int) -> bool:
+    """Positions only fall, so a successor never expects a mark that its predecessor does not owe."""
+    return place.kind == "exclusive" and position >= _LONG_LINE
 
 
 class Claim:
@@ -56,6 +80,9 @@ class Claim:
         self._woken = anyio.Event()
         self._lookouts: dict[str, Lookout] = {}  # by path; the lock's own path stands for its children
         self._czxids: dict[str, int] = {}
+        self._proof: _TurnProof | None = None
+        self._mark: str | None = None
+        self._owes_mark = False
 
     def withdraw(self) -> None:
         """Release the lock, or leave the line."""
@@ -106,6 +133,7 @@ class Claim:
             return
         await self._term.confirm()  # A server that is cut off from the leader would show the same line.
         if self._is_wanted:
+            self._znode.leaves_mark = self._owes_mark
             with self._term.relied_on():
                 self.held = Held(self._term, self._path, self._znode.path, stat.czxid)
                 self.decided.set()
@@ -115,29 +143,36 @@ class Claim:
 
     async def _wait_for_turn(self) -> bool:
         """False if the claim is withdrawn, or its znode is gone."""
-        names = self._znode.siblings
         while self._is_wanted:
             self._woken = anyio.Event()
-            if names is None:
-                names = await children_or_none(self._ops, self._path)
-            line = await in_order(self._ops, self._path, await self._znode.without_twins(names), self._czxids)
-            names = None
-            position = next((at for at, place in enumerate(line) if place.znode == self._znode.name), None)
-            if position is None:
-                return False
-            own, ahead = line[position], line[:position]
-            self._check_agreement(own, line[0])
-            blocker = blocker_of(own, ahead)
-            if blocker is None:
-                if own.kind == "lease" and own is not line[-1] and not await self._tell_the_next():
-                    return False
-                return self._is_wanted
-            if not self._waits:
-                self.is_busy = True
-                return False
-            if await self._watch_the_way(own, ahead, blocker):
+            if (is_turn := await self._read_line()) is not None:
+                return is_turn and self._is_wanted
+            if self._proof is not None and not self._proof.has_come:
                 await self._sleep()
+            if self._proof is not None and self._proof.has_come and self._is_wanted:
+                return await self._watch(self._znode.path)  # Without a listing, nothing else shows that it is there.
         return False
+
+    async def _read_line(self) -> bool | None:
+        """Whether it is this claim's turn, or never will be. None if it has to wait, or to read the line again."""
+        names, self._znode.siblings = self._znode.siblings, None
+        if names is None:
+            names = await children_or_none(self._ops, self._path)
+        line = await in_order(self._ops, self._path, await self._znode.without_twins(names), self._czxids)
+        position = next((at for at, place in enumerate(line) if place.znode == self._znode.name), None)
+        if position is None:
+            return False
+        own, ahead = line[position], line[:position]
+        self._check_agreement(own, line[0])
+        self._owes_mark |= _leaves_mark(own, position)
+        blocker = blocker_of(own, ahead)
+        if blocker is None:
+            return own.kind != "lease" or own is line[-1] or await self._tell_the_next()
+        if not self._waits:
+            self.is_busy = True
+            return False
+        self._proof = await self._watch_the_way(own, ahead, blocker)
+        return None
 
     def _check_agreement(self, own: Place, first: Place) -> None:
         """The first in line decides. Any other that disagrees blocks those behind it until it has seen that, too."""
@@ -158,17 +193,40 @@ class Claim:
             return False
         return True
 
-    async def _watch_the_way(self, own: Place, ahead: list[Place], blocker: Place) -> bool:
-        """Watch what has to change before the turn can come. False if the line must be read again first."""
+    async def _watch_the_way(self, own: Place, ahead: list[Place], blocker: Place) -> _TurnProof | None:
+        """Watch what has to change before the turn can come. None if the line must be read again first."""
         target = child_of(self._path, blocker.znode)
-        if own.kind != "lease":
-            return await self._watch(target)
-        if len(ahead) == own.leases:
-            target = self._path  # Any holder may leave, and only this one waiter watches them all.
-        if self._is_watched(target):
-            return True
-        await self._watch(target)
-        return False  # The change that this watch is for may have come before it.
+        if own.kind == "lease":
+            if len(ahead) == own.leases:
+                target = self._path  # Any holder may leave, and only this one waiter watches them all.
+            if self._is_watched(target):
+                return _TurnProof()
+            await self._watch(target)
+            return None  # The change that this watch is for may have come before it.
+        is_only = blocker_of(own, [place for place in ahead if place is not blocker]) is None
+        wants_mark = not is_only and _leaves_mark(blocker, ahead.index(blocker))
+        mark = await self._watch_mark(mark_of(target) if wants_mark else None)
+        if not await self._watch(target):
+            return None
+        return (
+            _TurnProof(self._lookouts[target], EventType.NODE_DELETED)
+            if is_only
+            else _TurnProof(mark, EventType.NODE_CREATED)
+        )
+
+    async def _watch_mark(self, path: str | None) -> Lookout | None:
+        """Watch for this mark instead of the former one, which may never come."""
+        former, self._mark = self._mark, path
+        if former is not None and former != path and self._is_watched(former):
+            self._lookouts[former].closed = True
+            await self._ops._drop_abandoned_watch(former)
+        if path is None:
+            return None
+        if not self._is_watched(path):
+            lookout = Lookout(self._wake)
+            await retry(partial(self._ops.exists, path, watch=lookout))
+            self._lookouts[path] = lookout
+        return self._lookouts[path]
 
     async def _sleep(self) -> bool:
         """Wait for a watch or the withdrawal. False if the own znode turns out to be gone."""

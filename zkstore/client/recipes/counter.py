@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -12,7 +14,7 @@ import anyio
 from zkstore.client.recipes.protected import RecipeClient, in_any_term, retry
 from zkstore.client.recipes.steps import Site, Ticket
 from zkstore.client.transaction import Transaction
-from zkstore.errors import BadVersionError, ConfigError, NoNodeError
+from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
@@ -53,26 +55,57 @@ class Counter(Site):
             left = await client.counter("/seats").add(-1)
 
         A lost connection does no harm. If the session ends before the answer comes, it raises ConnectionLossError.
-        Then, or if you cancel the call, the amount was added once or not at all.
+        Then, or if you cancel the call, the amount was added once or not at all. If you may only read and write
+        the counter's znode, and not create and delete below it, a lost connection can raise that error too.
         """
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
-        async def write(ticket: Ticket) -> int:
-            pause_s = _PAUSE_S_MIN
-            while True:
-                value, version = await self._read(ticket.ops)
-                data = b"%d" % (value + amount)
-                try:
-                    await ticket.spend(partial(Transaction.set, path=self.path, data=data, version=version))
-                except BadVersionError:
-                    await anyio.sleep(random.uniform(0, pause_s))
-                    pause_s = min(2 * pause_s, _PAUSE_S_MAX)
-                else:
-                    return value + amount
+        async def with_ticket(ticket: Ticket) -> int:
+            async def swap(data: bytes, version: int) -> None:
+                await ticket.spend(partial(Transaction.set, path=self.path, data=data, version=version))
+
+            return await self._add(ticket.ops, amount, swap)
+
+        async def without_ticket(ops: Operations) -> int:
+            await self._ensure(ops, self.path)
+            return await self._add(ops, amount, partial(self._swap, ops))
 
         async with _turns.setdefault((self._client, self.path), anyio.Lock()):
-            return await self._once(self.path, write)
+            with suppress(NoAuthError):
+                return await self._once(self.path, with_ticket)
+            return await in_any_term(self._client, without_ticket)
+
+    async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:
+        pause_s = _PAUSE_S_MIN
+        while True:
+            value, version = await self._read(ops)
+            try:
+                await swap(b"%d" % (value + amount), version)
+            except BadVersionError:
+                await anyio.sleep(random.uniform(0, pause_s))
+                pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+            else:
+                return value + amount
+
+    async def _swap(self, ops: Operations, data: bytes, version: int) -> None:
+        """Write without a ticket. The version lets only one try succeed, but does not show whose write it was."""
+        tries = 0
+
+        async def attempt() -> None:
+            nonlocal tries
+            tries += 1
+            await ops.set(self.path, data, version=version)
+
+        try:
+            await retry(attempt)
+        except (BadVersionError, SessionLostError) as error:
+            if tries == 1 and isinstance(error, BadVersionError):
+                raise
+            raise ConnectionLossError(
+                f"an addition to {self.path} got no answer; it was done once or not at all. With the rights to create "
+                "and delete below the counter, the client finds out which"
+            ) from None
 
     async def _read(self, ops: Operations) -> tuple[int, int]:
         data, stat = await retry(partial(ops.get, self.path))

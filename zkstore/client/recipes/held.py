@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import logging
+from typing import TYPE_CHECKING
 
 import anyio
 
+from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
+from zkstore.client.recipes.protected import why_gone
+from zkstore.client.recipes.steps import seconds_of
 from zkstore.client.transaction import Transaction, error_for
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
@@ -15,7 +19,7 @@ from zkstore.wire.multi import Op
 if TYPE_CHECKING:
     from zkstore.client.term import Term
 
-_SESSION_ENDED: Final = "its session ended, or no server answered in time"
+_log = logging.getLogger(__name__)
 
 
 class Held:
@@ -38,8 +42,10 @@ class Held:
         self.znode = znode
         self.fence = fence
         self._term = term
-        self._body = anyio.CancelScope()
+        self._body = new_body()
+        self._over = anyio.Event()
         self._loss = ""
+        self._is_loss_known = False  # to the loop; any thread may set `_loss`
         self._is_released = False
         self._uncommitted: dict[GuardedTransaction, None] = {}  # in order
         self._unanswered_commits = 0
@@ -52,7 +58,7 @@ class Held:
     def is_lost(self) -> bool:
         """Whether the lock was lost before you released it. It looks at the clock, so it is right after a pause too."""
         if not self._loss and not self._is_released and self._term.is_over:
-            self._loss = _SESSION_ENDED  # Any thread may ask, so cancelling is left to the loop.
+            self._loss = why_gone(self._term)  # Any thread may ask, so cancelling is left to the loop.
         return bool(self._loss)
 
     @property
@@ -70,9 +76,21 @@ class Held:
         Call it in long work that has no `await`, where a cancellation cannot reach you.
         """
         if self.is_lost:
+            self._body.note_error()
             raise self._error()
         if self._is_released:
             raise LockLostError(f"the lock {self.path} was released; use `held` only inside its block")
+
+    async def wait_lost(self, timeout_ms: float | None = None) -> bool:
+        """Wait until the lock is lost or released, and return True; return False after `timeout_ms`.
+
+        held = await lock.acquire()
+        while not await held.wait_lost(60_000):
+            await run_due_jobs()
+        """
+        with anyio.move_on_after(seconds_of(timeout_ms)):
+            await self._over.wait()
+        return self.is_lost or self._is_released
 
     async def waiting(self) -> list[Contender]:
         """List the contenders that wait for this lock.
@@ -102,12 +120,21 @@ class Held:
     # --- for the lock -----------------------------------------------------------------------------
 
     def _lose(self, reason: str) -> None:
+        is_news = not self._is_loss_known and not self._term._is_closed
+        self._give_up(reason)
+        if is_news:
+            _log.warning("%s", self._error())
+
+    def _give_up(self, reason: str) -> None:
+        """As a loss, but one that was meant and is no cause for a warning."""
         self._loss = self._loss or reason
+        self._is_loss_known = True
         self._body.cancel()
+        self._over.set()
 
     def _lose_with_session(self) -> None:
         if not self._is_released:
-            self._lose(_SESSION_ENDED)
+            self._lose(why_gone(self._term))
 
     def _lose_with_znode(self) -> None:
         self._lose(f"its znode {self.znode} was deleted")
@@ -116,6 +143,7 @@ class Held:
         if self._term.is_over:
             self._lose_with_session()
         self._is_released = True
+        self._over.set()
 
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the lock {self.path} (fence {self.fence}): {self._loss}")
@@ -169,7 +197,7 @@ class GuardedTransaction(Transaction):
         held._unanswered_commits -= 1
         if guard.code == NoNodeError.code:
             held._lose_with_znode()
-            raise held._error()
+            held.check()
         if guard.code != 0:
             raise error_for(guard.code, held.znode)
         values = self._values(results, paths)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import inspect
+import logging
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from functools import partial
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Hashable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from functools import partial, wraps
 from types import TracebackType
-from typing import Final, TypeVar, get_args
+from typing import Any, Final, Literal, ParamSpec, TypeVar, cast, get_args, overload
+from weakref import WeakKeyDictionary
 
 import anyio
 
@@ -16,14 +19,20 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.protected import RecipeClient, in_any_term
+from zkstore.client.recipes.protected import RecipeClient, in_any_term, why_gone
 from zkstore.client.recipes.shapes import Kind
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 
 T = TypeVar("T")
+P = ParamSpec("P")
+
+_Turns = list[tuple[Hashable, AbstractAsyncContextManager[Held]]]
+"""Each with the task that began it."""
 
 _NAME_BYTES_MAX: Final = 65_536
+_LEASES_MAX: Final = 10**100 - 1
+"""The number is part of each contender's name, and others read no more digits."""
 _RELEASE_S_MAX: Final = 1.0
 """How long leaving waits for a server's answer. After that the release goes on in the background."""
 
@@ -31,6 +40,12 @@ _SIGNS_OF_LOSS: Final = (LockLostError, SessionLostError, ConnectionLossError)
 
 _holdings: Final[dict[tuple[RecipeClient, str, Hashable], list[Lock]]] = {}
 """What each owner holds at each path, to tell it when it would wait for itself."""
+
+_losses: Final[WeakKeyDictionary[RecipeClient, dict[str, bool]]] = WeakKeyDictionary()
+"""The paths whose locks a client has lost lately, to log when it has them again."""
+_LOSSES_MAX: Final = 1000
+
+_log = logging.getLogger(__name__)
 
 
 class Lock:
@@ -40,8 +55,9 @@ class Lock:
             await storage.write(row, fence=held.fence)
 
     Entering waits for your turn, through lost connections and sessions. It raises LockTimeoutError after `timeout_ms`;
-    0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Any number of tasks may
-    use one object, each for a turn of its own. It is not reentrant.
+    0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio it is
+    cancelled once, as by `asyncio.timeout`. Any number of tasks may use one object, each for a turn of its own. It is
+    not reentrant. It also has `acquire` and `release`, and decorates async functions.
 
     `name` tells others who you are. `acl` is for your znode, and for `path` if that is missing. The lock excludes
     kazoo's Lock, WriteLock and ReadLock on the same path; with `naming="curator"` it excludes Curator's
@@ -78,7 +94,8 @@ class Lock:
         self._acl = tuple(acl)
         self._naming = naming
         self._cleanup = cleanup
-        self._blocks: list[tuple[int, AbstractAsyncContextManager[Held]]] = []  # with the task that entered each
+        self._blocks: _Turns = []
+        self._acquired: _Turns = []
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}>"
@@ -93,26 +110,64 @@ class Lock:
         return await in_any_term(self._client, partial(read_contenders, path=self.path))
 
     async def __aenter__(self) -> Held:
-        task = anyio.get_current_task().id
-        block = self.held_by(task)
-        held = await block.__aenter__()
-        self._blocks.append((task, block))
-        return held
+        return await self._enter(self._blocks, self.held_by)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        task = anyio.get_current_task().id
-        own = [entry for entry in self._blocks if entry[0] == task]
-        # asyncio closes a dropped generator in another task. With one block it is still clear what to release.
-        if not own and len(self._blocks) != 1:
-            raise RuntimeError(f"this task does not hold {self.path}; leave a lock in the task that took it")
-        entry = (own or self._blocks)[-1]
-        self._blocks.remove(entry)
-        await entry[1].__aexit__(kind, error, traceback)
+        await self._take_out(self._blocks).__aexit__(kind, error, traceback)
 
-    @asynccontextmanager
-    async def held_by(self, owner: Hashable) -> AsyncIterator[Held]:
+    @overload
+    async def acquire(self, blocking: Literal[True] = True, *, timeout_ms: float | None = None) -> Held: ...
+
+    @overload
+    async def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> Held | None: ...
+
+    async def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> Held | None:
+        """Take the lock until `release`, for code that cannot be one block.
+
+            held = await lock.acquire(timeout_ms=5000)
+            try:
+                await storage.write(row, fence=held.fence)
+            finally:
+                await lock.release()
+
+        Raises LockTimeoutError after `timeout_ms`, which by default is the lock's. With `blocking=False` it tries once,
+        and returns None instead. A loss cancels nothing: ask `held.check()` or `held.wait_lost()`.
+        """
+        limit_ms = self._limit_ms(blocking, timeout_ms)
+        try:
+            return await self._enter(
+                self._acquired, lambda task: self._turn(task, limit_ms, cancels=False, commits=False)
+            )
+        except LockTimeoutError:
+            if blocking:
+                raise
+            return None
+
+    async def release(self) -> None:
+        """Give back what `acquire` took; any task may. Raises LockLostError if the lock was lost meanwhile.
+
+            await lock.release()
+
+        It cannot know whether your work went well, so it commits nothing of `held.transaction()`.
+        """
+        await self._take_out(self._acquired).__aexit__(None, None, None)
+
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """As a decorator: hold the lock during each call of an async function."""
+        if not inspect.iscoroutinefunction(function):
+            raise TypeError(f"this lock decorates async functions, not {function!r}; for others use connect_blocking()")
+
+        @wraps(function)
+        async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            async with self:
+                result: T = await function(*args, **kwargs)
+            return result
+
+        return locked
+
+    def held_by(self, owner: Hashable) -> AbstractAsyncContextManager[Held]:
         """As `async with lock`, for an owner other than the current task.
 
             async with lock.held_by(request_id) as held:
@@ -120,13 +175,58 @@ class Lock:
 
         The owner decides only what counts as taking the lock again.
         """
+        return self._turn(owner, self.timeout_ms, cancels=True, commits=True)
+
+    def _limit_ms(self, blocking: bool, timeout_ms: float | None) -> float | None:
+        """What the arguments of `acquire` come to."""
+        if not isinstance(blocking, bool):
+            raise TypeError(f"blocking is True or False, not {blocking!r}; give a time limit as timeout_ms=...")
+        arguments.check_wait_ms(timeout_ms)
+        if not blocking and timeout_ms:
+            raise ConfigError("blocking=False tries once; give it or timeout_ms, not both")
+        return 0 if not blocking else self.timeout_ms if timeout_ms is None else timeout_ms
+
+    async def _enter(self, turns: _Turns, make: Callable[[Hashable], AbstractAsyncContextManager[Held]]) -> Held:
+        task = _current_task()
+        turn = make(task)
+        held = await turn.__aenter__()
+        turns.append((task, turn))
+        return held
+
+    def _take_out(self, turns: _Turns) -> AbstractAsyncContextManager[Held]:
+        """The current task's latest turn. A notebook's cell or a fixture may end a turn of another task."""
+        task = _current_task()
+        own = [entry for entry in turns if entry[0] is task]
+        if not turns:
+            raise self._not_acquired()
+        if not own and len(turns) > 1:
+            raise RuntimeError(
+                f"{len(turns)} other tasks hold {self.path} by this object, so it is unclear which turn to end; "
+                "make an object for each holder"
+            )
+        entry = (own or turns)[-1]
+        turns.remove(entry)
+        return entry[1]
+
+    def _not_acquired(self) -> RuntimeError:
+        return RuntimeError(f"{self.path} was not acquired by this object; call release() once after each acquire()")
+
+    @asynccontextmanager
+    async def _turn(
+        self, owner: Hashable, timeout_ms: float | None, *, cancels: bool, commits: bool
+    ) -> AsyncIterator[Held]:
         key = (self._client, self.path, owner)
-        claim, held = await self._acquire(_holdings.get(key, []))
+        claim, held = await self._acquire(_holdings.get(key, []), timeout_ms)
         _holdings.setdefault(key, []).append(self)
         try:
-            with held._body:
+            if _losses.get(self._client, {}).pop(self.path, False):
+                _log.info("got the lock %s again (fence %d)", self.path, held.fence)
+            with held._body if cancels else nullcontext():
                 yield held
-                await held._commit_the_rest()
+                if commits:
+                    await held._commit_the_rest()
+                elif held._uncommitted:
+                    _log.warning("writes under %s were dropped: call commit() before release()", self.path)
         except Exception as error:
             if not held.is_lost or not is_sign_of_loss(error) or isinstance(error, LockLostError):
                 raise
@@ -136,23 +236,34 @@ class Lock:
             _holdings[key].remove(self)
             if not _holdings[key]:
                 del _holdings[key]
+            if held.is_lost:
+                self._note_loss()
             await self._withdraw(claim)
         if held.is_lost:
             raise held._error()
         if claim.error is not None:
             raise claim.error
 
-    async def _acquire(self, own: list[Lock]) -> tuple[Claim, Held]:
-        tries_once = self.timeout_ms == 0
+    def _note_loss(self) -> None:
+        paths = _losses.setdefault(self._client, {})
+        paths[self.path] = True
+        if len(paths) > _LOSSES_MAX:
+            del paths[next(iter(paths))]
+
+    async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
+        tries_once = timeout_ms == 0
         if self._waits_for_itself(own) and (self in own or not tries_once):
             raise self._reentry()
         # A second share of the owner's must not wait: one who came in between may be waiting for the first.
         waits = not tries_once and not (own and self._kind == "read")
         # One try needs an answer, and without a server it ends when a session would.
-        limit_ms = self._client.timeout_ms if tries_once else self.timeout_ms
+        limit_ms = self._client.timeout_ms if tries_once else timeout_ms
+        is_in_line_again = False
         with anyio.move_on_after(math.inf if limit_ms is None else limit_ms / 1000):
             while True:
                 term = await self._client.term()
+                if is_in_line_again:
+                    _log.info("lining up for %s again", self.path)
                 prefix = new_prefix(self._kind, self._leases, self._naming)
                 claim = Claim(term, self.path, prefix, self._data, self._acl, waits=waits, cleanup=self._cleanup)
                 self._client.in_background(claim.run)
@@ -168,6 +279,9 @@ class Lock:
                     raise claim.error
                 if claim.is_busy:
                     raise LockTimeoutError(f"{self.path} is taken") if tries_once else self._reentry()
+                if claim.held is None and not term._is_closed:
+                    _log.warning("lost the place in line for %s: %s", self.path, why_gone(term))
+                is_in_line_again = True
         reason = "others were first" if self._client.state.is_connected else f"no server: {self._client.failure}"
         raise LockTimeoutError(f"did not get {self.path} within {limit_ms:.0f} ms ({reason})")
 
@@ -226,6 +340,8 @@ class Semaphore(Lock):
         cleanup: bool = False,
     ) -> None:
         arguments.check_count("leases", leases)
+        if leases > _LEASES_MAX:
+            raise ConfigError(f"leases for {path} has over 100 digits; give the number of holders that you allow")
         super().__init__(client, path, name=name, timeout_ms=timeout_ms, acl=acl, cleanup=cleanup)
         self._leases = leases
 
@@ -270,6 +386,10 @@ class Election(Lock):
             except LockLostError:
                 if held is None or not held.is_lost:
                     raise  # It is another lock's.
+
+
+def _current_task() -> Hashable:
+    return cast("Hashable", anyio.get_current_task().coro)  # A lock may outlive its task, whose id a new one can get.
 
 
 def is_sign_of_loss(error: Exception) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import re
 import uuid
 from collections import Counter
@@ -25,9 +26,10 @@ from anyio.abc import TaskGroup
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.recipes.body import Body, new_body
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election
-from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, retry
+from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, retry, why_gone
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.client.recipes.steps import Site, Vigil, clean_up
 from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLostError
@@ -42,6 +44,8 @@ _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__[0-9a-f]{{16}}__(?P<number>{NUMBER
 _DIGEST: Final = slice(34, 50)
 _PARTITIONS_MAX: Final = 50_000
 """The plan has to fit into one znode."""
+
+_log = logging.getLogger(__name__)
 
 
 def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int]:
@@ -116,8 +120,11 @@ class Partitioner(Site):
         """
         if not callable(function):
             raise TypeError(f"give run() an async function that takes a partition and `held`, not {function!r}")
+        was_member = False
         while True:
             term = await self._client.term()
+            if was_member:
+                _log.info("joining %s again", self.path)
             prefix = f"{uuid.uuid4().hex}__{self._digest}__"
             znode = ProtectedZnode(
                 term.client, term.session_id, self._members, prefix, self._data, self._acl, home=self.path
@@ -126,9 +133,16 @@ class Partitioner(Site):
             failure = None
             try:
                 async with anyio.create_task_group() as tasks:
-                    with suppress(SessionLostError):
-                        await self._follow(term, znode, vigil, partial(self._start, tasks, function))
-                    tasks.cancel_scope.cancel()
+                    running: dict[str | int, Body] = {}
+                    try:
+                        with suppress(SessionLostError):
+                            await self._follow(term, znode, vigil, running, partial(self._start, tasks, function))
+                        if not term._is_closed:
+                            _log.warning("lost the membership of %s and its partitions: %s", self.path, why_gone(term))
+                        was_member = True
+                    finally:
+                        for body in running.values():
+                            body.cancel()
             except ExceptionGroup as group:
                 failure = group.exceptions[0]
                 for other in group.exceptions[1:]:
@@ -138,25 +152,29 @@ class Partitioner(Site):
             if failure is not None:
                 raise failure
 
-    def _start(self, tasks: TaskGroup, function: Work, partition: str | int) -> anyio.CancelScope:
+    def _start(self, tasks: TaskGroup, function: Work, partition: str | int) -> Body:
         async def work(held: Held) -> None:
             await function(partition, held)
             await held._commit_the_rest()
             await anyio.sleep_forever()
 
         async def hold() -> None:
-            with scope:
+            with anyio.CancelScope(shield=True), body:  # The task group would cancel the function's clean-up too.
                 await self._election(partition).run(work)
 
-        scope = anyio.CancelScope()
+        body = new_body()
         tasks.start_soon(hold)
-        return scope
+        return body
 
     async def _follow(
-        self, term: Term, znode: ProtectedZnode, vigil: Vigil, start: Callable[[str | int], anyio.CancelScope]
+        self,
+        term: Term,
+        znode: ProtectedZnode,
+        vigil: Vigil,
+        running: dict[str | int, Body],
+        start: Callable[[str | int], Body],
     ) -> None:
         """Keep the plan up to date and do as it says. Returns if somebody deletes the member's znode."""
-        running: dict[str | int, anyio.CancelScope] = {}
         await znode.create()
         await self._ensure(term.client, child_of(self.path, "locks"))  # A lock would leave it open to strangers.
         while True:

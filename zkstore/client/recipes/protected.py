@@ -18,8 +18,10 @@ from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import (
     ClientError,
     ConnectionLossError,
+    NoAuthError,
     NoNodeError,
     NotReadOnlyError,
+    QuotaExceededError,
     SessionExpiredError,
     SessionLostError,
     SessionMovedError,
@@ -29,6 +31,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
+from zkstore.model.watches import EventType
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
@@ -83,12 +86,24 @@ async def in_any_term(client: RecipeClient, read: Callable[[Operations], Awaitab
             return await read(term.client)
 
 
+def why_gone(term: Term) -> str:
+    """Why an ephemeral znode of this term is no longer there; for people."""
+    if term._is_closed:
+        return "the client was closed"
+    return "its session ended, or no server answered in time" if term.is_over else "its znode was deleted"
+
+
 async def children_or_none(ops: Operations, path: str, watch: Lookout | None = None) -> list[str]:
     """The names of the children. A parent that is missing has none: a container may vanish at any moment."""
     try:
         return await retry(partial(ops.children, path, watch=watch))
     except NoNodeError:
         return []
+
+
+def mark_of(path: str) -> str:
+    """A znode that exists only within the transaction that deletes `path`. Only a watch can see it."""
+    return f"{path}-released"
 
 
 class ProtectedZnode:
@@ -100,6 +115,7 @@ class ProtectedZnode:
     Attributes:
         name: the whole name, once `create` has returned.
         siblings: the parent's children just after the create, if they came with the same round trip.
+        leaves_mark: whether its delete also creates and deletes the znode `mark_of(path)`, in one transaction.
     """
 
     def __init__(
@@ -116,6 +132,7 @@ class ProtectedZnode:
     ) -> None:
         self.name = ""
         self.siblings: list[str] | None = None
+        self.leaves_mark = False
         self._ops = ops
         self._session_id = session_id
         self._parent = parent
@@ -203,12 +220,17 @@ class ProtectedZnode:
         return was_there
 
     async def _delete(self, name: str) -> bool:
-        tries = 0
+        tries, path = 0, child_of(self._parent, name)
 
         async def attempt() -> None:
             nonlocal tries
             tries += 1
-            await self._ops.delete(child_of(self._parent, name))
+            if self.leaves_mark and name == self.name and tries == 1:
+                mark = mark_of(path)
+                with suppress(NoAuthError, QuotaExceededError):  # The mark only saves others some work.
+                    await self._ops.transaction().create(mark, acl=self._acl).delete(mark).delete(path).commit()
+                    return
+            await self._ops.delete(path)
 
         try:
             await retry(attempt)
@@ -218,13 +240,19 @@ class ProtectedZnode:
 
 
 class Lookout:
-    """A one-shot watch that calls `wake`. It is `closed` once it has fired, and has to be set again then."""
+    """A one-shot watch that calls `wake`. It is `closed` once it has fired, and has to be set again then.
+
+    Attributes:
+        heard: the type of the event that fired it.
+    """
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self.closed = False
+        self.heard: EventType | None = None
         self._wake = wake
 
     def put(self, event: WatchEvent) -> None:
+        self.heard = event.type
         self.closed = True
         self._wake()
 

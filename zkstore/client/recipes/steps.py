@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 import anyio
 
@@ -18,6 +19,7 @@ from zkstore.client.recipes.protected import Lookout, RecipeClient, retry
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     ConnectionLossError,
+    NoAuthError,
     NodeExistsError,
     NoNodeError,
     RequestError,
@@ -35,6 +37,9 @@ T = TypeVar("T")
 _CLEAN_UP_S_MAX: Final = 1.0
 _SENDS_MAX: Final = 20
 """A server hangs up on a request that is too large, and would do so for ever."""
+
+_undeletable: Final[WeakKeyDictionary[Operations, dict[str, str]]] = WeakKeyDictionary()
+"""By parent, a ticket that a session may not delete. It serves again, or each refused write would leave another."""
 
 
 class Site:
@@ -64,7 +69,9 @@ class Site:
     async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
         """Call `write` with a ticket below `parent`; again in the next session, if it has certainly not written."""
         while True:
-            ticket = Ticket((await self._client.term()).client, child_of(parent, f"ticket-{uuid.uuid4().hex}"))
+            ops = (await self._client.term()).client
+            path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
+            ticket = Ticket(ops, path)
             try:
                 while not await ticket.create(self._acl):
                     await self._ensure(ticket.ops, parent)
@@ -78,9 +85,15 @@ class Site:
             except NoNodeError as error:
                 if error.path != ticket.path:
                     raise
+            except NoAuthError as error:
+                if error.path != ticket.path:
+                    raise
+                raise NoAuthError(
+                    self.path, reason=f"you need the rights to create and delete below {parent}"
+                ) from None
             finally:
                 if not ticket.is_spent:
-                    await clean_up(self._client, partial(delete_if_there, ticket.ops, ticket.path))
+                    await clean_up(self._client, partial(ticket.discard, parent))
 
 
 class Ticket:
@@ -103,6 +116,13 @@ class Ticket:
         except NodeExistsError:
             pass  # The first answer was lost.
         return True
+
+    async def discard(self, parent: str) -> None:
+        try:
+            await delete_if_there(self.ops, self.path)
+        except NoAuthError:
+            if not self._version:
+                _undeletable.setdefault(self.ops, {})[parent] = self.path
 
     async def spend(self, fill: Callable[[Transaction], object]) -> None:
         """Commit the writes that `fill` adds, exactly once. After a RequestError the ticket is still good."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import random
 import threading
 from collections.abc import (
@@ -18,8 +19,8 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
-from functools import partial
-from typing import Any, NoReturn, Self, TypeVar
+from functools import partial, wraps
+from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, overload
 
 import anyio
 
@@ -43,7 +44,7 @@ from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
-from zkstore.client.threads.loop import LoopThread, ParentsLockError
+from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
 from zkstore.client.threads.twins import (
     BlockTwin,
     LiveTwin,
@@ -59,11 +60,14 @@ from zkstore.client.threads.twins import (
 )
 from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
 from zkstore.client.transaction import Transaction
-from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, SessionLostError
+from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import Acl
 from zkstore.wire.opcodes import AddWatchMode
 
 T = TypeVar("T")
+P = ParamSpec("P")
+
+_RETURNS_BEFORE_IT_RUNS: Final = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None)
 
@@ -178,8 +182,55 @@ class BlockingLock(BlockTwin[Lock]):
     contenders = waits(Lock.contenders)
 
     def __enter__(self) -> BlockingHeld:
-        manager = self._inner.held_by(_current_owner())
-        return self._enter(manager, lambda held, block: BlockingHeld(self._loop, held, block.body_over))
+        return self._enter(self._inner.held_by(_current_owner()), self._held)
+
+    def _held(self, held: Held, block: OpenBlock[Held]) -> BlockingHeld:
+        return BlockingHeld(self._loop, held, block.body_over)
+
+    @overload
+    def acquire(self, blocking: Literal[True] = True, *, timeout_ms: float | None = None) -> BlockingHeld: ...
+
+    @overload
+    def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> BlockingHeld | None: ...
+
+    def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> BlockingHeld | None:
+        """Take the lock until `release`, for code that cannot be one block.
+
+            held = lock.acquire(timeout_ms=5000)
+            try:
+                storage.write(row, fence=held.fence)
+            finally:
+                lock.release()
+
+        Raises LockTimeoutError after `timeout_ms`, which by default is the lock's. With `blocking=False` it tries once,
+        and returns None instead.
+        """
+        lock = self._inner
+        turn = lock._turn(_current_owner(), lock._limit_ms(blocking, timeout_ms), cancels=True, commits=False)
+        try:
+            return self._enter(turn, self._held)
+        except LockTimeoutError:
+            if blocking:
+                raise
+            return None
+
+    @like(Lock.release)
+    def release(self) -> None:
+        if not self._entries:
+            raise self._object._not_acquired()
+        self.__exit__(None)
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """As a decorator: hold the lock during each call of a plain function."""
+        if not callable(function) or any(each(function) for each in _RETURNS_BEFORE_IT_RUNS):
+            raise TypeError(f"this lock decorates plain functions, not {function!r}; use it by `with` in there")
+
+        @wraps(function)
+        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                return function(*args, **kwargs)
+
+        return locked
 
 
 def _current_owner() -> object:
@@ -507,7 +558,7 @@ class BlockingPartitioner(Twin[Partitioner]):
             try:
                 await ended.wait()
             except asyncio.CancelledError:
-                held._lose("its partition goes to another member")
+                held._give_up("its partition goes to another member")
                 over.set()
                 with anyio.CancelScope(shield=True) as waiting:
                     undo = held._term.on_end(waiting.cancel)  # Without a session, nothing is left to hand over.
