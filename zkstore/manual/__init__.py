@@ -15,6 +15,7 @@ PARTS: Final = {
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
         "recipes": "locks, elections, queues and barriers in Python; what each promises when something stops",
         "sharing": "settings that several programs change; live copies of a subtree; groups and service discovery",
+        "frameworks": "Django, FastAPI, Celery and gunicorn; forks, gevent, SIGTERM; a start without servers",
         "testing": "start a real server in your tests, and crash it",
         "page": "browse and edit the tree in a browser; the HTTP API",
         "history": "read old values, see who changed what, undo a change",
