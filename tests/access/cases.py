@@ -176,14 +176,14 @@ def _is_super(caller: Caller) -> Iterable[bool]:
 _PAST: Final = _get("/api/data?path=/open&at={past}", "/api/versions?path=/open", "/api/txns?path=/open", "/api/reach")
 _SUPER: Final = ("super", "owner")
 _TRUSTED: Final = ("admin", "local", *_SUPER)
-_OTHERS: Final = ("guest", "user")
+_OTHERS: Final = ("stranger", "guest", "user")
 
 CASES: Final = (
-    Case(CLIENT, "read and write a znode with the open ACL", _use("/open"), WHO),
-    Case(CLIENT, "read and write a znode whose ACL names the user", _use("/closed"), ("user", "super")),
-    Case(CLIENT, "read and write a znode whose ACL names `ip:127.0.0.0/8`", _use("/by-address"), WHO),
+    Case(CLIENT, "use an open znode", _use("/open"), WHO),
+    Case(CLIENT, "use the user's znode", _use("/closed"), ("user", "super")),
+    Case(CLIENT, "use a znode for `ip:127.0.0.0/8`", _use("/by-address"), WHO),
     Case(CLIENT, "ask `srvr`", _word(b"srvr", b"Zxid"), WHO),
-    Case(CLIENT, "ask a word that is not on the whitelist", _word(b"cons", b"127.0.0.1"), ()),
+    Case(CLIENT, "ask words off the whitelist", _word(b"cons", b"127.0.0.1"), ()),
     Case(
         CLIENT,
         "read the past",
@@ -194,36 +194,30 @@ CASES: Final = (
     Case(CLIENT, "order `zkstore downgrade`", _order(DOWNGRADE), ("super",), needs="our leader"),
     Case(
         CLIENT,
-        "change the members, with `reconfigEnabled=true`",
+        "change the members",
         _request(lambda client, _: client.reconfigure(leaving="9")),  # there is no such server
         ("super",),
         needs="our ensemble",
     ),
-    Case(CLIENT, "give the orders of a takeover", _takeover, _SUPER, needs="Apache's leader"),
-    Case(HTTP, "ask probes and `/metrics`, load the page", _get("/livez", "/readyz", "/ready", "/metrics", "/"), WHO),
-    Case(HTTP, "see names of znodes in `/metrics`", _names_in_metrics, ("local", "owner")),
+    Case(CLIENT, "order a takeover", _takeover, _SUPER, needs="Apache's leader"),
+    Case(HTTP, "ask probes, load the page", _get("/livez", "/readyz", "/ready", "/metrics", "/"), WHO),
     Case(HTTP, "run commands that tell figures", _commands(are_open=True), WHO),
-    Case(HTTP, "run commands that list or reset something", _commands(are_open=False), _TRUSTED, _OTHERS),
-    Case(HTTP, "take a snapshot, restore one, shed connections", _transfers, ("admin", *_SUPER), _OTHERS),
-    Case(HTTP, "read a znode with the open ACL", _read("/open"), WHO),
-    Case(HTTP, "write a znode with the open ACL", _write("/open"), (*_OTHERS, *_TRUSTED)),
-    Case(HTTP, "read a znode whose ACL names the user", _read("/closed"), ("user", *_SUPER)),
-    Case(HTTP, "write a znode whose ACL names the user", _write("/closed"), ("user", *_SUPER), needs="our leader"),
-    Case(HTTP, "read a znode whose ACL names `ip:127.0.0.0/8`", _read("/by-address"), ("local", *_SUPER)),
-    Case(
-        HTTP,
-        "write a znode whose ACL names `ip:127.0.0.0/8`",
-        _write("/by-address"),
-        ("local", *_SUPER),
-        needs="our leader",
-    ),
-    Case(HTTP, "see sessions, addresses and watchers", _people, _TRUSTED, _OTHERS),
-    Case(HTTP, "read the past of what the caller may read", _PAST, _TRUSTED, _OTHERS),
+    Case(HTTP, "run the other commands", _commands(are_open=False), _TRUSTED, _OTHERS),
+    Case(HTTP, "snapshot, restore, shed", _transfers, ("admin", *_SUPER)),
+    Case(HTTP, "see znodes' names in `/metrics`", _names_in_metrics, ("local", "owner")),
+    Case(HTTP, "read an open znode", _read("/open"), WHO),
+    Case(HTTP, "write an open znode", _write("/open"), ("guest", "user", *_TRUSTED), ("stranger",)),
+    Case(HTTP, "read the user's znode", _read("/closed"), ("user", *_SUPER)),
+    Case(HTTP, "write the user's znode", _write("/closed"), ("user", *_SUPER), needs="our leader"),
+    Case(HTTP, "read a znode for `ip:127.0.0.0/8`", _read("/by-address"), ("local", *_SUPER)),
+    Case(HTTP, "write a znode for `ip:127.0.0.0/8`", _write("/by-address"), ("local", *_SUPER), needs="our leader"),
+    Case(HTTP, "see sessions on the page", _people, _TRUSTED),
+    Case(HTTP, "read the past", _PAST, _TRUSTED),
     Case(HTTP, "read deleted znodes", _gone, _SUPER),
-    Case(HTTP, "act as super on the page", _is_super, _SUPER),
+    Case(HTTP, "act as super", _is_super, _SUPER),
     Case(
         METRICS,
-        "ask `/metrics`, with names of znodes",
+        "see znodes' names in `/metrics`",
         lambda caller: _names_in_metrics(caller, caller.target.metrics_port),
         WHO,
     ),
@@ -241,11 +235,12 @@ def surprises(caller: Caller, cases: Iterable[Case], *, is_root_open: bool, coun
     return found
 
 
-def markdown() -> str:
-    """The table as the manual has it."""
-    rows = [("port", "what", *WHO)]
-    for case in CASES:
-        cells = ("yes" if who in case.may else "open" if who in case.if_open else "no" for who in WHO)
-        rows.append((case.port, case.what, *cells))
+def markdown(port: str) -> str:
+    """A port's table as the manual has it: without the guest, which is a stranger in all rows but one."""
+    callers = [who for who in WHO if who != "guest"]
+    rows = [("what", *callers)]
+    for case in (case for case in CASES if case.port == port):
+        cells = ("yes" if who in case.may else "open" if who in case.if_open else "no" for who in callers)
+        rows.append((case.what, *cells))
     head, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
     return "".join([head, "|---" * len(rows[0]), "|\n", *lines])

@@ -73,7 +73,6 @@ def test_it_holds_for_reads_writes_the_past_and_http(tmp_path: Path, authority: 
         assert caller.ask("/api/v1/storage/shared").body == b"new"
         assert caller.ask("/api/znode?path=/shared").status == 200
         target.arrange(lambda client: client.set_acl("/", (Acl(ALL, "sasl", "anyone"),)))
-        assert (
-            caller.post("/commands/shed_connections", {"percentage": 0}, {"Authorization": "sasl bob:secret"}).status
-            == 200
-        )
+        as_bob = {"Authorization": "sasl bob:secret"}
+        assert caller.ask("/commands/connections", more=as_bob).status == 200
+        assert caller.ask("/commands/snapshot", more=as_bob).status == 403  # Nobody is named, and znodes are closed.

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import re
 import shutil
+from collections.abc import Collection
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
 from tests.access.callers import WHO, Caller, Target, flags
-from tests.access.cases import CASES, listening, markdown, surprises
+from tests.access.cases import CASES, CLIENT, HTTP, listening, markdown, surprises
 from tests.authority import Authority
 from tests.exchange.apache_server import require_apache
 from tests.interop.processes import ServerProcess
 from tests.interop.raw import RawClient
 from tools import apaches
 from zkstore import manual
+from zkstore.cli.manual.layout import laid_out
 from zkstore.model.acl import ALL, Acl
 from zkstore.testing.ports import free_ports
 
@@ -41,8 +44,23 @@ def server_lines(count: int) -> str:
     return "\n".join(f"server.{n + 1}=127.0.0.1:{next(ports)}:{next(ports)}" for n in range(count))
 
 
-def test_the_manual_shows_the_table() -> None:
-    assert f"\n\n{markdown()}\n" in manual.source("access")
+@pytest.mark.parametrize("port", [CLIENT, HTTP])
+def test_the_manual_shows_the_table(port: str) -> None:
+    assert f"\n\n{markdown(port)}\n" in manual.source("access")
+
+
+def test_a_made_up_password_opens_nothing_but_writes_that_the_client_port_takes_from_anybody() -> None:
+    def differs(callers: Collection[str]) -> bool:
+        return ("guest" in callers) != ("stranger" in callers)
+
+    assert [case.what for case in CASES if differs(case.may) or differs(case.if_open)] == ["write an open znode"]
+
+
+def test_the_page_fits_80_columns_and_its_tables_stay_tables() -> None:
+    source = manual.source("access")
+    shown = re.sub(r"\x1b\[[\d;]*m", "", laid_out(source, 80))
+    assert [line for line in (source + shown).splitlines() if len(line) > 80] == []
+    assert shown.count("─\n") == source.count("\n|---")
 
 
 @pytest.mark.parametrize("who", [pytest.param(who, marks=[pytest.mark.thorough] * (who == "local")) for who in WHO])

@@ -12,6 +12,7 @@ from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
 from zkstore.net.traffic import Traffic
 from zkstore.replica.replica import Replica
@@ -87,9 +88,9 @@ class RecordedServer:
     role_metrics: RoleMetrics | None = None
 
     def __post_init__(self) -> None:
-        replica = Replica(
-            Tree.new(), ReplicaSettings(), now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16)
-        )
+        tree, settings = Tree.new(), ReplicaSettings(demanded_schemes=self.demanded_schemes)
+        tree.special[b"/"] = tree.special[CONFIG]._replace(acl=self.acl)
+        replica = Replica(tree, settings, now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16))
         replica.watches = SimpleNamespace(watch_count=5)
         self.member, self.traffic, self.started_ms = alone(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
@@ -155,11 +156,8 @@ class RecordedServer:
     def authenticate(self, scheme: str, credential: bytes, address: str, certificate: bytes | None) -> list[Identity]:
         return acls.authenticate(scheme, credential, Identity("ip", address), None)
 
-    def lets_in(self, identities: Collection[Identity], *, is_local: bool) -> bool:
-        return ReplicaSettings(demanded_schemes=self.demanded_schemes).lets_in(identities)
-
-    def allows(self, path: bytes, perms: int, identities: Collection[Identity]) -> bool:
-        return path == b"/" and acls.allows_all(self.acl, perms, identities)
+    def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
+        return [(b"/", self.acl)]
 
     def directory_sizes(self) -> DirectorySizes:
         return DirectorySizes(67_109_337, 4_096)

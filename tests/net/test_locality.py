@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import socket
 import subprocess
+from pathlib import Path
 
 import pytest
 
-from zkstore.net import locality
+from zkstore.net import local_sockets, locality
 from zkstore.net.locality import Locality
 
 pytestmark = pytest.mark.trio
@@ -42,3 +44,22 @@ async def test_curl_itself_is_local_and_a_relay_that_passes_its_request_on_is_no
             with direct, socket.create_connection(("127.0.0.1", port)) as relay:
                 assert await locality.over_http("abc", [], CURL, of_curl, port) is Locality.LOCAL
                 assert await locality.over_http("abc", [], CURL, relay.getsockname(), port) is Locality.STRANGER
+
+
+@pytest.mark.skipif(shutil.which("curl") is None or os.geteuid() != 0, reason="only root can be another user")
+async def test_another_users_curl_is_a_stranger() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        with subprocess.Popen(["curl", "-qs", "--noproxy", "*", f"http://127.0.0.1:{port}/"], user=65534):
+            accepted, of_curl = server.accept()
+            with accepted:
+                assert await locality.over_http("abc", [], CURL, of_curl, port) is Locality.STRANGER
+
+
+@pytest.mark.parametrize(
+    ("ids", "is_ours"),
+    [("7 7 7 7", True), ("0 7 7 7", True), ("65534 65534 65534 65534", False), ("65534 0 0 0", False)],
+)
+async def test_a_process_is_ours_only_if_all_its_user_ids_are(tmp_path: Path, ids: str, is_ours: bool) -> None:
+    (tmp_path / "status").write_text(f"Name:\tcurl\nUid:\t{ids}\nGid:\t0 0 0 0\n")
+    assert local_sockets.runs_as(tmp_path, {0, 7}) is is_ours

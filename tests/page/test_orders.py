@@ -16,6 +16,7 @@ from tests.waiting import DEADLINE_S
 from zkstore.client import Client
 from zkstore.client.restoring import executor
 from zkstore.model import acl as acls
+from zkstore.model.acl import CREATE, Acl
 from zkstore.net.http.messages import Request
 from zkstore.page import parameters
 
@@ -70,9 +71,11 @@ async def test_the_second_writer_hears_of_the_conflict(tmp_path: Path) -> None:
         assert (await live.client.get("/a"))[0] == b"one"
 
 
-async def test_from_another_machine_nothing_is_written_without_a_log_in(tmp_path: Path) -> None:
+async def test_once_the_root_is_closed_nothing_is_written_without_a_log_in(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         browser = live.browser("192.0.2.7")
+        assert await browser.order("create", path="/first", data=b"") == {"path": "/first"}
+        await live.client.set_acl("/", [Acl(CREATE, "world", "anyone")])
         assert (await browser.order("create", path="/a", data=b""))["kind"] == "NoAuth"
         assert (await browser.order("login", **OWNER))["kind"] == "AuthFailed"
         await browser.order("login", scheme="digest", user="alice", password="pw")

@@ -20,11 +20,13 @@ from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity, x509_identities
 from zkstore.model.origins import Origin
-from zkstore.net.http.messages import HttpError
+from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.locality import HOW_TO_PROVE, Locality
 from zkstore.page import history, opening, questions, values
 from zkstore.past import files
+from zkstore.server.http_rights import Rights
 from zkstore.server.service import open_service
+from zkstore.server.view import ServerView
 
 pytestmark = pytest.mark.trio
 
@@ -86,6 +88,10 @@ async def test_what_is_closed_at_the_client_port_is_closed_here_until_a_log_in(t
         assert (await browser.ask("znode", path="/secret"))["kind"] == "NoAuth"
 
 
+def is_let_in(view: ServerView, identities: list[Identity]) -> bool:
+    return Rights(view, Request("GET", "/", {}, {}, None, "10.0.0.7"), identities).is_let_in
+
+
 async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> None:
     wanted = {"require_sasl": True, "sasl_passwords": (("bob", "builder"),)}
     async with live_page(tmp_path / "data", **wanted) as live:
@@ -94,9 +100,9 @@ async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> 
         assert (refused["kind"], "by sasl" in refused["error"]) == ("AuthFailed", True)
         assert (await browser.ask("children", path="/"))["kind"] == "NoAuth"
         assert (await browser.ask("about"))["demands_log_in"]
-        assert live.view.lets_in(live.view.authenticate("sasl", b"bob:builder", "10.0.0.7", None), is_local=False)
-        assert live.view.lets_in(x509_identities("CN=root", "CN=root"), is_local=False)
-        assert not live.view.lets_in(x509_identities("CN=eve", "CN=root"), is_local=False)
+        assert is_let_in(live.view, live.view.authenticate("sasl", b"bob:builder", "10.0.0.7", None))
+        assert is_let_in(live.view, x509_identities("CN=root", "CN=root"))
+        assert not is_let_in(live.view, x509_identities("CN=eve", "CN=root"))
         with pytest.raises(AuthFailedError):
             live.view.authenticate("sasl", b"bob:breaker", "10.0.0.7", None)
         for who in ({"scheme": "sasl", "user": "bob", "password": "builder"}, OWNER):
@@ -114,8 +120,10 @@ async def test_where_clients_need_a_certificate_strangers_see_nothing_without(tm
         live.view.moved(replace(live.view.config(), client_port=None, secure_client_port=2281))
         assert (await stranger.ask("children", path="/"))["kind"] == "NoAuth"
         assert (await stranger.order("login", scheme="digest", user="alice", password="pw"))["kind"] == "AuthFailed"
-        assert "error" not in await live.browser().ask("children", path="/")
-        assert live.view.lets_in([Identity("x509", "CN=alice")], is_local=False)
+        curl = live.browser()
+        assert (await curl.ask("children", path="/"))["kind"] == "NoAuth"
+        assert (await curl.order("create", path="/a", data=b""))["kind"] == "NoAuth"
+        assert is_let_in(live.view, [Identity("x509", "CN=alice")])
         await live.client.set_acl("/", [*ALICE, *OPEN_ACL])
         await stranger.order("login", scheme="digest", user="alice", password="pw")
         assert "error" not in await stranger.ask("children", path="/")

@@ -10,9 +10,9 @@ from zkstore.server import descriptors
 
 
 @pytest.mark.parametrize(
-    ("soft", "bound"), [(1024, 960), (100, 50), (resource.RLIM_INFINITY, (1 << 20) - 64), (1 << 30, (1 << 20) - 64)]
+    ("soft", "bound"), [(1024, 832), (100, 50), (resource.RLIM_INFINITY, (1 << 20) - 576), (1 << 30, (1 << 20) - 576)]
 )
-def test_clients_leave_some_for_the_disk(monkeypatch: pytest.MonkeyPatch, soft: int, bound: int) -> None:
+def test_clients_leave_some_for_the_disk_and_for_http(monkeypatch: pytest.MonkeyPatch, soft: int, bound: int) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (soft, soft))
     assert descriptors.connections_bound() == bound
 

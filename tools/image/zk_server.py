@@ -21,6 +21,7 @@ from zkstore.cli.main import main as zkstore
 from zkstore.configuration import config as configuration
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
+from zkstore.server.access import owner_token
 from zkstore.storage.directory import has_apaches_data
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -84,6 +85,7 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     path = Path(environ.get("ZOO_CONF_DIR", ""), rest[0]) if rest else None
     flags = environ.get("SERVER_JVMFLAGS", "")
     environ["SERVER_JVMFLAGS"] = f"{_HTTP_FROM_OUTSIDE} {flags}".rstrip()
+    environ[owner_token.IN_IMAGE] = "true"
     for name, value in _FOR_SCRIPTS.items():
         if environ.get(name) == value:
             del environ[name]

@@ -26,6 +26,7 @@ from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Listener
 from zkstore.page import opening as page_opening
 from zkstore.page import web_page
+from zkstore.server import descriptors
 from zkstore.server.access import authentication
 from zkstore.server.figures import TRACE_MASK
 from zkstore.server.service import Service
@@ -78,6 +79,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
         names=names(config),
         certificates=certificates,
         bounds=Bounds(idle_s=config.admin_idle_timeout_ms / 1000),
+        connections_max=descriptors.http_bounds().admin_connections,
     )
 
     async with trio.open_nursery() as nursery:

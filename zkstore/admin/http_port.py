@@ -7,6 +7,7 @@ thread loads it once clients are served, or once a caller has waited for long. U
 from __future__ import annotations
 
 import logging
+import shlex
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -30,14 +31,24 @@ _ANSWERS: Final = "zkstore.admin.http_answers"
 _RECOVERS_S: Final = 0.5
 """If recovery takes longer than this, callers are told that the server is recovering."""
 
+_INVITATION: Final = "to see and change everything in a browser on this machine, open"
+
 _HOSTS: Final = Path("/etc/hosts")
 
 _READY_S: Final = 0.05
 """The time that the server gets to announce that it serves."""
 
+Show = Callable[[str], bool]
+"""Puts a line with the owner's link on a terminal, and returns whether there is one."""
+
+
+def shows_nothing(_: str) -> bool:
+    """The `Show` of a server inside another program."""
+    return False
+
 
 @asynccontextmanager
-async def opened(config: Config) -> AsyncIterator[Callable[[Service], None]]:
+async def opened(config: Config, show: Show = shows_nothing) -> AsyncIterator[Callable[[Service], None]]:
     """Keep the port open within the context. Call what it yields once the server exists. Raises ConfigError.
 
     If the port cannot be opened, the log says so, and the server does without.
@@ -47,18 +58,20 @@ async def opened(config: Config) -> AsyncIterator[Callable[[Service], None]]:
 
         def introduce(service: Service) -> None:
             addresses_file.write(config.data_dir, service.ports, config.ensemble)
-            _invite_owner(config, listeners, service.token)
+            _invite_owner(config, listeners, service.token, show)
             tell_of(service)
 
         yield introduce
 
 
-def _invite_owner(config: Config, listeners: list[Listener], token: str) -> None:
+def _invite_owner(config: Config, listeners: list[Listener], token: str, show: Show) -> None:
+    """The link never goes through `logging`: a log has more readers than the data directory."""
     links = (owner_token.link(*each.address, token, is_secure=config.admin_force_https) for each in listeners)
     link = next(filter(None, links), "")
     owner_token.leave(config.data_dir, token, link)
-    if link:
-        logger.info("to see and change everything in a browser on this machine, open %s", link)
+    if link and not show(f"{_INVITATION} {link}"):
+        place = shlex.quote(str(config.data_dir.absolute()))
+        logger.info("%s the link that `zkstore link --data-dir %s` prints", _INVITATION, place)
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ def routes(view: ServerView) -> Iterable[Route]:
     """`/livez`, `/readyz` and `/ready`. By default HAProxy asks with OPTIONS, and reads only the status."""
     for path, handler in (("/livez", _livez), ("/readyz", partial(_readyz, view)), ("/ready", partial(_ready, view))):
         for method in ("GET", "OPTIONS"):
-            yield Route(method, path, handler, takes_any_host=True)
+            yield Route(method, path, handler, takes_any_host=True, is_same_for_all=True)
 
 
 def _is_ready(view: ServerView) -> bool:

@@ -21,7 +21,9 @@ _LOOK_S: Final = 0.1
 
 
 @asynccontextmanager
-async def opened(config: Config) -> AsyncIterator[Callable[[Service], None]]:
+async def opened(
+    config: Config, show: http_port.Show = http_port.shows_nothing
+) -> AsyncIterator[Callable[[Service], None]]:
     """Run them from before recovery until the server has ended.
 
     Call what it yields once the server exists. Raises ConfigError.
@@ -29,7 +31,7 @@ async def opened(config: Config) -> AsyncIterator[Callable[[Service], None]]:
     began_s = trio.current_time()
     with _audit_log(config) as audit:
         async with (
-            http_port.opened(config) as tell_port,
+            http_port.opened(config, show) as tell_port,
             _metrics_port(config) as tell_scraped_port,
             trio.open_nursery() as nursery,
         ):

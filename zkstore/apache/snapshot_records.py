@@ -37,9 +37,14 @@ def read(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator
     Yields whenever the window's owner has to see to it that so many bytes follow `at`; they may be in other `data`.
     Raises ProtocolError for what no server writes; `at` is then the beginning of what holds it.
     """
+    yield from read_up_to_znodes(window, tree, field_bytes_max)
+    yield from _read_znodes(window, tree, field_bytes_max)
+
+
+def read_up_to_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator[int]:
+    """As `read`, but only the sessions and the ACLs."""
     yield from _read_sessions(window, tree)
     yield from _read_acls(window, tree, field_bytes_max)
-    yield from _read_znodes(window, tree, field_bytes_max)
 
 
 def _read_sessions(window: ByteWindow, tree: ApacheTree) -> Iterator[int]:

@@ -26,6 +26,7 @@ from zkstore.configuration.sources import PREFIX
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
 from zkstore.server import logs
+from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
 from zkstore.server.process import UNTIL_STDIN_ENDS, end_with_stdin, serve
 
@@ -106,9 +107,10 @@ def main(
 def run(config: Config) -> int:
     """Serve; whatever ends the server other than a signal is reported in one line each."""
     code = 0
+    beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
         # Taking a tree of millions of znodes apart, as Python does at its end, would take seconds.
-        trio.run(serve, config, partial(words_of, config), _announce, partial(os._exit, 0), side_services.opened)
+        trio.run(serve, config, partial(words_of, config), _announce, partial(os._exit, 0), beside)
     except* ZkStoreError as errors:
         code = _tell(errors)
     except* PermissionError as errors:  # from a directory that may not even be looked into

@@ -189,9 +189,14 @@ CONFIGURATION: Final = (
         "It shows sessions and paths.",
     ),
     KnownDifference(
-        "From other machines, admin commands that show more than figures need a log-in. Apache's server requires one "
-        "only for snapshot and restore.",
-        "Sessions and addresses help an attacker.",
+        "Once / is closed, admin commands that show more than figures need a log-in. Until then, they leave out paths "
+        "below closed znodes. Apache's server requires a log-in only for snapshot and restore.",
+        "Sessions, addresses and names help an attacker.",
+    ),
+    KnownDifference(
+        "If any znode is closed to the caller, the admin commands snapshot, restore and shed_connections need super or "
+        "a user that the ACL of / names. Apache's server takes any password while / is open.",
+        "A made-up password must not read or overwrite closed znodes.",
     ),
     KnownDifference(
         "The admin command restore writes the differences to all servers. Apache's server replaces only its own tree,"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -67,6 +67,15 @@ def open_files(process: Path) -> set[str]:
             with suppress(OSError):
                 targets.add(str(descriptor.readlink()))
     return targets
+
+
+def runs_as(process: Path, users: Collection[int]) -> bool:
+    """Whether a process has no user id but these: a setuid program still has that of the user who has started it."""
+    with suppress(OSError):
+        for line in (process / "status").read_bytes().split(b"\n"):
+            if line.startswith(b"Uid:"):
+                return all(int(user) in users for user in line.split()[1:])
+    return False
 
 
 def is_loopback(address: str) -> bool:

@@ -3,17 +3,18 @@ takeovers.
 
 A loopback address proves nothing, and neither does a socket's user: proxies, port-forwards and sidecars have both.
 
-    OWNER      shows the server's token, which takes read access to its data directory or its log
-    LOCAL      is curl or wget itself: the kernel shows that such a process holds the other end, and they relay nothing
+    OWNER      shows the server's token, which takes read access to its data directory; no log has it
+    LOCAL      is curl or wget, run by the server's user or root: the kernel shows that it holds the other end
     STRANGER   everybody else
 
-Both proofs count only from a loopback address, and not where a proxy names itself. So a token that has reached a
-central store of logs opens nothing from there.
+Anybody can call a program curl, so the name only tells it from a proxy. What counts is the user, who could read the
+token anyway. Both proofs count only from a loopback address, and not where a proxy names itself.
 """
 
 from __future__ import annotations
 
 import hmac
+import os
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final
@@ -53,7 +54,12 @@ def names_a_proxy(headers: Mapping[str, str]) -> bool:
 
 
 async def over_http(
-    token: str, shown: Iterable[str], headers: Mapping[str, str], peer: tuple[str, int], own_port: int
+    token: str,
+    shown: Iterable[str],
+    headers: Mapping[str, str],
+    peer: tuple[str, int],
+    own_port: int,
+    threads: trio.CapacityLimiter | None = None,
 ) -> Locality:
     """The locality of a request that has come from `peer` to `own_port`."""
     if names_a_proxy(headers) or not local_sockets.is_loopback(peer[0]):
@@ -62,7 +68,7 @@ async def over_http(
         return Locality.OWNER
     # The header proves nothing; it only spares browsers and scrapers the look into /proc.
     claims = headers.get("user-agent", "").lower().startswith(_DIRECT_CLIENTS)
-    if claims and await trio.to_thread.run_sync(_is_direct, peer, own_port):
+    if claims and await trio.to_thread.run_sync(_is_direct, peer, own_port, limiter=threads):
         return Locality.LOCAL
     return Locality.STRANGER
 
@@ -71,7 +77,7 @@ def _is_direct(peer: tuple[str, int], own_port: int) -> bool:
     held = {
         name
         for program, process in local_sockets.processes()
-        if program in _DIRECT_CLIENTS
+        if program in _DIRECT_CLIENTS and local_sockets.runs_as(process, {0, os.geteuid()})
         for name in local_sockets.open_files(process)
     }
     for _ in range(_LOOKS if held else 0):

@@ -16,7 +16,7 @@ from zkstore.page.visitors import Visitors
 from zkstore.page.writing import Sessions
 from zkstore.past.trees import Trees
 from zkstore.replica.replica import Replica
-from zkstore.server import memory
+from zkstore.server import descriptors, memory
 from zkstore.server.history.forgetting import Forgetting
 from zkstore.server.view import ServerView
 
@@ -52,14 +52,8 @@ def of_server(server: ServerOfPage) -> Opened:
     settings = replica.settings
     trees = Trees(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
     server.forgetting.readers.append(trees.look_anew)
-    sessions = Sessions(server.port.adopt)
-    live = Live(
-        server.view,
-        replica,
-        sessions,
-        skips_acls=settings.skip_acl,
-        tells_history=config.history_enabled,
-    )
+    sessions = Sessions(server.port.adopt, descriptors.http_bounds().sessions)
+    live = Live(server.view, replica, sessions, tells_history=config.history_enabled)
     number = config.client_port or config.secure_client_port
     page = Page(f"port {number}", trees, Visitors(f"zkstore-{number}", settings), live)
     questions = Questions(page)

@@ -28,7 +28,6 @@ from zkstore.errors import (
     ZkStoreError,
 )
 from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Identity
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
@@ -42,6 +41,7 @@ from zkstore.past.asker import HistoryAsker
 from zkstore.past.trees import Trees
 from zkstore.past.undo import LiveUndo, Undo
 from zkstore.replica.replica import Replica
+from zkstore.server.http_rights import Rights
 from zkstore.server.view import ServerView
 
 T = TypeVar("T")
@@ -92,7 +92,6 @@ class Live(NamedTuple):
     view: ServerView
     replica: Replica
     sessions: Sessions
-    skips_acls: bool = False
     tells_history: bool = False
 
 
@@ -119,21 +118,24 @@ class Page:
 
     # --- who --------------------------------------------------------------------------------------
 
+    def rights(self, request: Request) -> Rights:
+        """What the caller may do at a running server."""
+        assert self.live is not None, "files are for their owner alone"
+        visitor = self.visitors.of(request)
+        return Rights(self.live.view, request, () if visitor is None else visitor.identities)
+
     def reader(self, request: Request) -> PageReader:
         """The caller as a reader. Files are shown whole, but only to their owner. Raises NoAuthError."""
         if self.live is None:
             if not request.is_owners:
                 raise NoAuthError
             return PageReader(self.trees, HistoryAsker((SUPER,)), sees_people=True)
-        visitor = self.visitors.of(request)
-        proved = () if visitor is None else visitor.identities
-        any_sasl_user = self.live.replica.settings.any_sasl_user
-        asker = HistoryAsker((*self._comes_as(request), *proved), self.live.skips_acls, any_sasl_user)
-        is_known = request.is_local or (bool(proved) and self.live.view.trusts(asker.identities))
+        rights = self.rights(request)
+        is_trusted = rights.is_trusted
         looks_back = request.path in _PAST or bool(request.query.get("at"))
-        if self.demands_log_in(request) or (looks_back and not is_known and not self.live.tells_history):
+        if not rights.is_let_in or (looks_back and not is_trusted and not self.live.tells_history):
             raise NoAuthError
-        return PageReader(self.trees, asker, sees_people=is_known)
+        return PageReader(self.trees, rights.asker, sees_people=is_trusted)
 
     def sees_past(self, request: Request) -> bool:
         """Whether `reader` lets this caller look back."""
@@ -143,46 +145,35 @@ class Page:
             return False
 
     def may_write(self, request: Request) -> bool:
-        """Whether writes are tried at all: after a log-in, or from this machine if it needs none."""
-        if self.live is None:
-            return False
-        visitor = self.visitors.of(request)
-        has_logged_in = visitor is not None and bool(visitor.identities)
-        return (has_logged_in or request.is_local) and not self.demands_log_in(request)
+        """Whether the caller's writes are tried at all."""
+        return self.live is not None and self.rights(request).may_write
 
     def demands_log_in(self, request: Request) -> bool:
         """Whether the caller has to prove more before the server serves it."""
-        visitor = self.visitors.of(request)
-        proved = () if visitor is None else visitor.identities
-        return not self._lets_in(request, proved)
-
-    def _lets_in(self, request: Request, proved: Sequence[Identity]) -> bool:
-        if self.live is None:
-            return True
-        return self.live.view.lets_in((*self._comes_as(request), *proved), is_local=request.is_local)
-
-    def _comes_as(self, request: Request) -> Sequence[Identity]:
-        """A caller's identities before a log-in: its address, and the subject of its certificate."""
-        if self.live is None or request.certificate is None:
-            return (_address(request),)
-        return self.live.view.authenticate("x509", b"", request.acl_address, request.certificate)
+        return self.live is not None and not self.rights(request).is_let_in
 
     def demand_enough(self, request: Request, identities: Sequence[Identity]) -> None:
         """Raises AuthFailedError where these identities are not enough for the server."""
-        if self.live is not None and not self._lets_in(request, identities):
+        if self.live is not None and not Rights(self.live.view, request, identities).is_let_in:
             schemes = " or ".join(sorted(self.live.replica.settings.demanded_schemes)) or "sasl or with a certificate"
             error = AuthFailedError(identities[0].scheme)
             error.add_note(f"everybody has to log in by {schemes}")
             raise error
 
-    async def client(self, request: Request) -> tuple[Client, Visitor | None]:
-        """The caller's client, and its `Visitor` if the browser still needs the cookie. Raises NoAuthError."""
-        if self.live is None or not self.may_write(request):
+    async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, Visitor | None]:
+        """The caller's client, and its `Visitor` if the browser still needs the cookie. Raises NoAuthError, HttpError.
+
+        Callers that get no cookie share a session with their like, so that a script does not open one for each write.
+        """
+        if self.live is None or not (rights := self.rights(request)).may_write:
             raise NoAuthError
-        known = self.visitors.of(request)
-        visitor = known or self.visitors.welcome()
-        client = await self.live.sessions.client(visitor, (request.acl_address, request.port or 1))
-        return client, None if known else visitor
+        await rights.demand_known_name()
+        visitor, new = self.visitors.of(request), None
+        if visitor is None and sets_cookie and not rights.proved:
+            visitor = new = self.visitors.welcome()
+        elif visitor is None or (rights.proved and not visitor.identities):
+            visitor = self.visitors.shared(request.acl_address, rights.proved)
+        return await self.live.sessions.client(visitor, (request.acl_address, request.port or 1)), new
 
     def at_work(self, client: Client) -> AbstractContextManager[None]:
         """Held while a visitor's client does something long."""
@@ -257,7 +248,3 @@ def _in_words(error: Exception) -> str:
     if isinstance(error, NoAuthError) and path is None:  # it is about the caller, not about a znode
         return _NOT_ALLOWED
     return str(error) if words is None else words.format(path or "the znode")
-
-
-def _address(request: Request) -> Identity:
-    return acls.ip_identity(request.acl_address)

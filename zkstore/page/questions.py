@@ -67,7 +67,9 @@ class Questions:
         }
         if self._page.live is not None:
             questions |= {"server": self._server, "sessions": self._sessions, "live": self._live}
-        return [Route("GET", f"/api/{name}", answering(work)) for name, work in questions.items()]
+        return [
+            Route("GET", f"/api/{name}", answering(work), is_stream=name == "live") for name, work in questions.items()
+        ]
 
     async def first_answers(self, request: Request) -> dict[str, bytes]:
         """What the page asks for first, where it begins at the root, with the answers that are good."""
@@ -138,10 +140,14 @@ class Questions:
         first = await self._page.read(lambda: list(islice(found, 1)), is_past=bool(at))
 
         async def send_all(send: Send) -> None:
+            looked_at = 0
             for piece in first:
+                looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
             async for piece in self._page.pieces(found, is_past=bool(at)):
-                await send(json.dumps(piece).encode() + b"\n")
+                if piece["looked_at"] > looked_at:  # or the number of lines would count the closed znodes
+                    looked_at = piece["looked_at"]
+                    await send(json.dumps(piece).encode() + b"\n")
 
         return Response(content=send_all, content_type="application/x-ndjson")
 
@@ -213,7 +219,8 @@ class Questions:
     async def _sessions(self, request: Request) -> Any:
         assert self._page.live is not None
         self._demand_insight(request)
-        return server_facts.sessions(self._page.live.view, self._page.live.replica)
+        sees = self._page.rights(request).path_filter()
+        return server_facts.sessions(self._page.live.view, self._page.live.replica, sees)
 
     def _demand_insight(self, request: Request) -> None:
         if not self._page.reader(request).sees_people:

@@ -162,22 +162,25 @@ def _redacted(reader: PageReader, tree: TreeAt, path: bytes, record: bytes) -> b
 def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:
     """The matches and the progress after each slice of the tree; at most `FOUND_MAX` in all.
 
-    With a slash in it, `wanted` is looked for in whole paths.
+    With a slash in it, `wanted` is looked for in whole paths. Only znodes that the reader would find by listing are
+    looked at, and counted. Raises NoNodeError and NoAuthError for `below`.
     """
-    tree = reader.trees.at(moment)
+    tree, asker = reader.trees.at(moment), reader.asker
+    reader.record(tree, below)
     matches = matcher(wanted)
-    is_path = "/" in wanted
+    is_path, sees_all = "/" in wanted, asker.is_super
     open_parents: dict[bytes, bool] = {}
     looked_at = count = 0
     for rows in tree.slices(below):
-        looked_at += len(rows)
+        seen = [row for row in rows if sees_all or asker.finds(tree, row[0], reader.trees.today, open_parents, below)]
+        looked_at += len(seen)
         found = []
-        for path, record in rows:
+        for path, record in seen:
             is_named = matches(path if is_path else name_of(path))
             if not is_named and not (in_values and matches(record)):
                 continue
             value = _found(reader, tree, path, wanted if in_values else "", matches, is_named=is_named)
-            if value is None or not reader.asker.finds(tree, path, reader.trees.today, open_parents):
+            if value is None:
                 continue
             found.append(value)
             count += 1

@@ -10,6 +10,7 @@ from zkstore.model.integers import hex_text
 from zkstore.page import values
 from zkstore.replica.replica import Replica
 from zkstore.server.figures import EnsembleFigures
+from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_page
 from zkstore.server.view import ServerView
 from zkstore.zab.membership import Member, host_and_port
@@ -93,8 +94,11 @@ def addresses(view: ServerView) -> dict[int, str]:
     return {each.session.session_id: f"{each.host}:{each.port}" for each in connections if each.session is not None}
 
 
-def sessions(view: ServerView, replica: Replica) -> dict[str, Any]:
-    """The sessions that live: where they are connected, who they are, what they own and what they watch."""
+def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, Any]:
+    """The sessions that live: where they are connected, who they are, what they own and what they watch.
+
+    Only the paths that the caller `sees` are named and counted.
+    """
     if not view.is_serving():
         return {"sessions": [], "total": 0}
     here = {each.session.session_id: each for each in view.connections() if each.session is not None}
@@ -106,8 +110,8 @@ def sessions(view: ServerView, replica: Replica) -> dict[str, Any]:
     for number in numbers[:_SESSIONS_MAX]:
         connection, conversation = here.get(number), talks.get(number)
         talk = None if connection is None else connection.session
-        paths = owned.get(number, ())
-        watched = [] if conversation is None else replica.watches.held(conversation)
+        paths = sees(owned.get(number, ()))
+        watched = [] if conversation is None else sees(replica.watches.held(conversation))
         proved = () if conversation is None else conversation.identities[1:]
         found.append(
             {
@@ -119,7 +123,7 @@ def sessions(view: ServerView, replica: Replica) -> dict[str, Any]:
                 "latency_ms": None if talk is None else talk.latency_avg_ms,
                 "ephemerals": [values.text(path) for path in islice(paths, _PATHS_MAX)],
                 "ephemerals_count": len(paths),
-                "watches": [values.text(path) for path in watched[:_PATHS_MAX]],
+                "watches": [values.text(path) for path in islice(watched, _PATHS_MAX)],
                 "watches_count": len(watched),
             }
         )

@@ -48,19 +48,19 @@ class StorageApi:
 
     async def _create(self, request: Request) -> Response:
         path, data = parameters.checked(request.rest).decode(), await request.read()
-        client, _ = await self._page.client(request)
+        client, _ = await self._page.client(request, sets_cookie=False)
         await client.create(path, data)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
         path, data = parameters.checked(request.rest).decode(), await request.read()
-        client, _ = await self._page.client(request)
+        client, _ = await self._page.client(request, sets_cookie=False)
         await client.set(path, data, version=_version(request))
         return Response(content=b"OK\n")
 
     async def _delete(self, request: Request) -> Response:
         path = parameters.checked(request.rest).decode()
-        client, _ = await self._page.client(request)
+        client, _ = await self._page.client(request, sets_cookie=False)
         await client.delete(path, version=_version(request))
         return Response(status=204)
 

@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -27,9 +28,9 @@ _STAYS_S: Final = 12 * 3600.0
 _VISITORS_MAX: Final = 1000
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class Visitor:
-    """A browser with a cookie.
+    """A browser with a cookie, or all callers without one that have the same identities.
 
     Attributes:
         identities: what was proved, beside the address.
@@ -59,6 +60,7 @@ class Visitors:
         self.cookie = cookie
         self._settings = settings
         self._known: dict[str, Visitor] = {}
+        self._shared: WeakValueDictionary[tuple[str, tuple[Identity, ...]], Visitor] = WeakValueDictionary()
         self._owner = Visitor("", (SUPER,))
 
     def of(self, request: Request) -> Visitor | None:
@@ -80,6 +82,12 @@ class Visitors:
         self._known[visitor.token] = visitor
         while len(self._known) > _VISITORS_MAX:
             self.leave(min(self._known.values(), key=lambda each: each.seen_s))
+        return visitor
+
+    def shared(self, address: str, identities: tuple[Identity, ...]) -> Visitor:
+        """The visitor for all callers at an address with these identities. It is kept as long as it has a session."""
+        visitor = self._shared.setdefault((address, identities), Visitor("", identities))
+        visitor.seen_s = trio.current_time()
         return visitor
 
     def leave(self, visitor: Visitor) -> None:

@@ -23,7 +23,7 @@ from zkstore.errors import BadVersionError, ClientError, NodeExistsError, NoNode
 from zkstore.exchange import jsonlines_reader
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.acl import OPEN_ACL, Acl, Identity, has_super
 from zkstore.model.paths import is_at_or_below, is_zookeepers, parent_of
 from zkstore.model.record import acl_of
 from zkstore.page.visitors import Visitor
@@ -42,6 +42,7 @@ _TIMEOUT_MS: Final = 10_000
 _OPENING_MS: Final = 3_000
 _FINAL: Final = (SessionState.EXPIRED, SessionState.AUTH_FAILED, SessionState.CLOSED)
 _LOOK_S: Final = 5.0
+_CLOSING_S: Final = 0.01
 _LINGER_S: Final = 30.0
 _LISTED_MAX: Final = 10_000
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds them in memory while it copies
@@ -54,10 +55,13 @@ _WRITE_BYTES: Final = 50
 
 
 class Sessions:
-    """The visitors' sessions. `run` has to be running."""
+    """The visitors' sessions, at most `count_max`: each takes descriptors. `run` has to be running."""
 
-    def __init__(self, adopt: Adopt) -> None:
+    def __init__(self, adopt: Adopt, count_max: int) -> None:
         self._adopt = adopt
+        self._count_max = count_max
+        self._count = 0
+        self._forgotten: dict[Client, trio.Event] = {}
         self._nursery: trio.Nursery | None = None
         self._clients: dict[Visitor, Client] = {}
         self._opening: dict[Visitor, trio.Lock] = {}
@@ -93,24 +97,40 @@ class Sessions:
             self._at_work.remove(client)
 
     def forget(self, visitor: Visitor) -> None:
-        """End the session of a visitor whose identities change. Its next write begins another one."""
-        self._clients.pop(visitor, None)
+        """End a visitor's session. Its next write begins another one."""
+        if (client := self._clients.pop(visitor, None)) is not None:
+            self._forgotten[client].set()
+
+    async def _make_room(self) -> None:
+        """Wait until fewer sessions than allowed are open, opening or closing. End the one that is missed least."""
+        while self._count >= self._count_max:
+            idle = [visitor for visitor, client in self._clients.items() if client not in self._at_work]
+            if idle and len(self._clients) >= self._count_max:
+                self.forget(min(idle, key=lambda each: (has_super(each.identities), bool(each.streams), each.seen_s)))
+            await trio.sleep(_CLOSING_S)
 
     async def _keep(self, visitor: Visitor, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]) -> None:
         dial = dial_within(lambda server_end: self._adopt(server_end, peer, visitor.identities))
         own = None
+        await self._make_room()
+        self._count += 1
         try:
             async with connect(_SERVER, timeout_ms=_TIMEOUT_MS, connect_timeout_ms=_OPENING_MS, dial=dial) as client:
                 self._clients[visitor] = own = client
+                self._forgotten[client] = forgotten = trio.Event()
                 task_status.started(client)
                 while self._clients.get(visitor) is client and client.state not in _FINAL:
                     if client not in self._at_work and not self._is_here(visitor):
                         break
-                    await trio.sleep(_LOOK_S)
+                    with trio.move_on_after(_LOOK_S):
+                        await forgotten.wait()
         except ClientError:
             if own is None:
                 raise
         finally:
+            self._count -= 1
+            if own is not None:
+                del self._forgotten[own]
             if self._clients.get(visitor) is own:  # else the visitor has another one already
                 self._clients.pop(visitor, None)
             if visitor not in self._clients and not self._is_opening(visitor):

@@ -17,13 +17,11 @@ from zkstore.configuration.config import Config
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model import quotas
-from zkstore.model.acl import SUPER, Identity
-from zkstore.model.paths import ROOT
+from zkstore.model.acl import Acl, Identity
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.net.client_port import ClientPort
 from zkstore.net.connection import Connection
-from zkstore.net.listeners import ClientAuth
 from zkstore.net.traffic import Traffic
 from zkstore.replica.clients import identification
 from zkstore.replica.conversation import Conversation
@@ -153,9 +151,13 @@ class ServerView:
         """The tree's znodes by path; they go on changing."""
         return self._replica.tree.records
 
-    def adopt(self, connected: socket.socket, peer: tuple[str, int]) -> None:
-        """Serve a client in this process as the user super, on behalf of a caller at `peer`."""
-        self._port.adopt(connected, peer, (SUPER,))
+    def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
+        """The path and the ACL of each znode that may have another ACL than the open one. Any thread may iterate."""
+        return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
+
+    def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
+        """See `ClientPort.adopt`."""
+        self._port.adopt(connected, peer, identities)
 
     def overview(self) -> Overview:
         """The server in ten numbers. Reads count with a latency of 0: they are answered in the turn they arrive in."""
@@ -245,42 +247,6 @@ class ServerView:
     def is_super(self, scheme: str, credential: bytes, address: str) -> bool:
         """Whether the credential is that of the user super. Raises AuthFailedError."""
         return acls.has_super(self.authenticate(scheme, credential, address, None))
-
-    def lets_in(self, identities: Collection[Identity], *, is_local: bool) -> bool:
-        """Whether a caller with these identities sees more than figures over HTTP.
-
-        If clients must log in, or must show a certificate from other machines, so must HTTP callers. Super always
-        passes.
-        """
-        if acls.has_super(identities):
-            return True
-        return self._replica.settings.lets_in(identities) and (
-            is_local or not self._wants_certificates or self._is_known(identities)
-        )
-
-    def trusts(self, identities: Collection[Identity]) -> bool:
-        """Whether a log-in as these opens sessions, addresses and the past. A made-up password does so only while the
-        root gives everybody all rights, as it does for the HTTP commands."""
-        return self.allows(ROOT, acls.ALL, identities) or self._is_known(identities)
-
-    @property
-    def _wants_certificates(self) -> bool:
-        return self._config.client_port is None and self._config.tls_client_auth is ClientAuth.NEED
-
-    def _is_known(self, identities: Collection[Identity]) -> bool:
-        """Whether an identity is vouched for.
-
-        Any caller can make up a digest password, but not one that the root's ACL names.
-        """
-        named = [Identity(entry.scheme, entry.id) for entry in self._replica.tree.acl(ROOT)]
-        return any(
-            each.scheme in ("x509", "sasl") or (each.scheme == "digest" and each in named) for each in identities
-        )
-
-    def allows(self, path: bytes, perms: int, identities: Collection[Identity]) -> bool:
-        """Whether the ACL of a znode gives these identities all of `perms`; False if there is no such znode."""
-        tree, any_sasl_user = self._replica.tree, self._replica.settings.any_sasl_user
-        return path in tree.records and acls.allows_all(tree.acl(path), perms, identities, any_sasl_user)
 
     def connections(self) -> Iterable[ConnectionFigures]:
         """Every client connection; each one's figures are read when the iteration reaches it."""

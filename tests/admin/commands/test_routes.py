@@ -61,8 +61,21 @@ def test_who_has_all_rights_at_the_root_sees_the_rest(authorization: str, status
     assert ask(RecordedServer(acl=CLOSED), "/cons").status == 200
 
 
+def test_while_the_root_is_open_every_command_answers_without_a_header_as_it_does_to_curl() -> None:
+    for server in (RecordedServer(), RecordedServer(serving=False)):
+        for command in (each for each in COMMANDS if server.serving or not each.needs_server):
+            heard = ask(server, f"/{command.names[0]}?traceMask=1", address=ELSEWHERE)
+            assert heard == ask(server, f"/{command.names[0]}?traceMask=1"), command.names
+            assert heard.status == 200
+
+
+def test_curl_does_not_replace_a_certificate() -> None:
+    server = RecordedServer(settings=Config(client_port=None, secure_client_port=2281))
+    assert [ask(server, path).status for path in ("/cons", "/srst", "/mntr")] == [401, 401, 200]
+
+
 def test_a_proxy_on_this_machine_does_not_make_others_local() -> None:
-    assert ask(RecordedServer(), "/cons", **{"x-forwarded-for": ELSEWHERE}).status == 401
+    assert ask(RecordedServer(acl=CLOSED), "/cons", **{"x-forwarded-for": ELSEWHERE}).status == 401
 
 
 def test_where_clients_have_to_log_in_nobody_takes_the_tree_by_http_without() -> None:

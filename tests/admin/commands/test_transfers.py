@@ -19,7 +19,9 @@ from tests.admin.recorded_server import RecordedServer
 from tests.waiting import DEADLINE_S
 from zkstore.admin.commands.transfers import RateLimit, Restoring
 from zkstore.configuration.config import Config
+from zkstore.model.acl import digest_id
 from zkstore.net.http.messages import Request
+from zkstore.server.http_rights import Rights
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 
@@ -29,7 +31,7 @@ CLOSED = [make_digest_acl("u", "p", all=True)]
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
     [port] = free_ports(1)
-    with Server(admin_port=port, admin_command_interval_ms=0) as running:
+    with Server(admin_port=port, admin_command_interval_ms=0, super_digest=digest_id(b"super:most")) as running:
         running.admin_port = port  # type: ignore[attr-defined]
         yield running
 
@@ -45,7 +47,7 @@ def client(server: Server) -> Iterator[KazooClient]:
 
 def http(server: Server, path: str, body: bytes | None = None) -> tuple[int, dict[str, str], bytes]:
     at = f"http://127.0.0.1:{server.admin_port}/commands/{path}"  # type: ignore[attr-defined]
-    request = urllib.request.Request(at, data=body, headers={"Authorization": "ip"})
+    request = urllib.request.Request(at, data=body, headers={"Authorization": "digest super:most"})
     try:
         with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
             return response.status, dict(response.headers), response.read()
@@ -131,8 +133,9 @@ async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Pa
     async def junk() -> AsyncIterator[bytes]:
         yield b"junk"
 
-    restoring = Restoring(RecordedServer(settings=Config(data_dir=tmp_path)))
-    answers = [await restoring.handle(Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")) for _ in range(2)]
+    view = RecordedServer(settings=Config(data_dir=tmp_path))
+    restoring, request = Restoring(view), Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")
+    answers = [await restoring.handle(request, Rights(view, request)) for _ in range(2)]
     assert [each.status for each in answers] == [500, 429]
     told = answers[1].content
     assert isinstance(told, Iterator)

@@ -12,7 +12,9 @@ from trio.testing import memory_stream_pair
 
 from zkstore.net.http.connection import Bounds, Caller, HttpConnection
 from zkstore.net.http.messages import Handler
+from zkstore.net.http.slots import Slots
 
+CALLER = Caller("127.0.0.1")
 BOUNDS = Bounds(idle_s=30, age_s=600, head_bytes=4096)
 
 
@@ -51,7 +53,8 @@ def dial(nursery: trio.Nursery) -> Dial:
 
         async def serve() -> None:
             with suppress(trio.BrokenResourceError):
-                await HttpConnection(theirs, Caller("127.0.0.1"), BOUNDS, handler, lambda _: body_bytes_max).serve()
+                slot = await Slots(1).take(CALLER.address)
+                await HttpConnection(theirs, CALLER, BOUNDS, handler, lambda _: body_bytes_max, slot).serve()
             await trio.aclose_forcefully(theirs)
 
         nursery.start_soon(serve)

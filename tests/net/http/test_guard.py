@@ -55,6 +55,22 @@ def test_an_unknown_name_passes_only_where_no_page_can_have_sent_it(headers: dic
 
 
 @pytest.mark.parametrize(
+    ("headers", "name"),
+    [
+        ({"host": "evil.example:8080", "origin": "http://evil.example:8080"}, "evil.example"),
+        ({"host": "127.0.0.1:8080", "origin": "http://evil.example"}, "evil.example"),  # nginx has replaced Host
+        ({**BROWSER, "host": "evil.example:8080"}, "evil.example"),
+        ({**BROWSER, "origin": "http://10.0.0.5:8080"}, ""),
+        ({**BROWSER, "origin": "http://allowed.example.org"}, ""),
+        ({**BROWSER, "origin": "https://zk.example.org"}, ""),
+        ({"host": "zk-0.zk:8080", "user-agent": "Python-urllib/3.11"}, ""),
+    ],
+)
+def test_only_a_browser_at_an_unknown_name_may_be_a_foreign_page(headers: dict[str, str], name: str) -> None:
+    assert guard.unknown_name(request(headers, "10.0.0.7"), {"allowed.example.org"}) == name
+
+
+@pytest.mark.parametrize(
     "other", ['prefs={"a":1}', "version=3", "flag", "name=a b", "user name=1", 'k="v', "", "=", "ä=ö"]
 )
 def test_cookies_of_other_programs_hide_none_of_ours(other: str) -> None:

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 import trio
-from trio.testing import wait_all_tasks_blocked
 
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
@@ -196,17 +195,6 @@ async def test_events_have_an_orderly_end_when_the_server_stops() -> None:
         nursery.start_soon(listen_to, port)
         await has_told.wait()
     assert heard == [b":\n\ndata: hello\n\n"]
-
-
-async def test_too_many_connections_are_told_to_come_again() -> None:
-    async with serving(connections_max=1) as port:
-        idle = await trio.open_tcp_stream("127.0.0.1", port)
-        await wait_all_tasks_blocked()
-        [answer] = await in_thread(ask, port, ("GET", "/who", {}))
-        assert (answer[0], answer[1]["Retry-After"]) == (503, "5")
-        await idle.aclose()
-        await wait_all_tasks_blocked()
-        assert (await in_thread(ask, port, ("GET", "/who", {})))[0][0] == 200
 
 
 # --- TLS ------------------------------------------------------------------------------------------

@@ -144,7 +144,7 @@ def test_a_visitor_is_told_of_the_link_which_makes_the_owner_super_until_a_log_o
 ) -> None:
     page = open_page(browser, f"{server.address}#/gone", is_owner=False)
     expect(page.get_by_text("open the link that zkstore link prints")).to_be_visible()
-    expect(page.locator("#limits")).to_contain_text("This view is read-only.")
+    expect(page.locator("#limits")).to_contain_text("The history is closed to you.")
     for place, what in (
         ("changes", "the changes"),
         ("sessions", "the sessions"),

@@ -13,7 +13,7 @@ from zkstore.zab.membership import Member, host_and_port
 _ANY: Final = "0.0.0.0"
 
 
-def leader(view: ServerView, _: Mapping[str, str]) -> Mapping[str, object]:
+def leader(view: ServerView, _: object) -> Mapping[str, object]:
     """The fields of the command `leader`: the leader's id and address, and whether it is this server."""
     ensemble = view.ensemble()
     if ensemble is None:
@@ -35,7 +35,7 @@ def proposal_stats(view: ServerView) -> Mapping[str, object]:
     return {"proposal_stats": {"last_buffer_size": last, "min_buffer_size": least, "max_buffer_size": most}}
 
 
-def observers(view: ServerView, _: Mapping[str, str]) -> Mapping[str, object]:
+def observers(view: ServerView, _: object) -> Mapping[str, object]:
     """The learners of this server that have no vote."""
     ensemble = view.ensemble()
     observing = (
@@ -63,7 +63,7 @@ def _observer(ensemble: EnsembleFigures, learner: LearnerFigures) -> Mapping[str
     }
 
 
-def voting_view(view: ServerView, _: Mapping[str, str]) -> Mapping[str, object]:
+def voting_view(view: ServerView, _: object) -> Mapping[str, object]:
     """The servers that have a vote."""
     ensemble = view.ensemble()
     voters = [] if ensemble is None else [each for each in ensemble.members.members if each.is_voter]
@@ -80,7 +80,7 @@ def voting_view(view: ServerView, _: Mapping[str, str]) -> Mapping[str, object]:
     }
 
 
-def zabstate(view: ServerView, _: Mapping[str, str]) -> Mapping[str, object]:
+def zabstate(view: ServerView, _: object) -> Mapping[str, object]:
     """Where this server stands in the protocol among servers; also while there is no leader."""
     configured = view.config().ensemble
     if configured is None:

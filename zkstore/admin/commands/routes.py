@@ -9,9 +9,10 @@ import trio
 from zkstore.admin import facts
 from zkstore.admin.commands import transfers
 from zkstore.admin.commands.answering import answer, refusal
-from zkstore.admin.commands.table import COMMANDS, AdminCommand
+from zkstore.admin.commands.table import COMMANDS, AdminCommand, CommandCall
 from zkstore.net.http.messages import HTML, Handler, Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.server.http_rights import Rights
 from zkstore.server.view import ServerView
 
 
@@ -20,8 +21,8 @@ def routes(view: ServerView) -> Iterator[Route]:
     url = view.config().admin_command_url
     for command in COMMANDS:
         for name in command.names:
-            handler = _handler(view, command)
-            yield Route("GET", f"{url}/{name}", handler, changes=command.changes, takes_any_host=command.is_open)
+            route = Route("GET", f"{url}/{name}", _handler(view, command), changes=command.changes)
+            yield route._replace(takes_any_host=command.is_open, is_same_for_all=command.is_open)
     yield from transfers.routes(view, url)
 
     primary = sorted([*(command.names[0] for command in COMMANDS), *transfers.NAMES])
@@ -42,13 +43,21 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
     name = command.names[0]
 
     async def handle(request: Request) -> Response:
-        is_free = request.is_local or command.is_open
-        if not view.is_serving() and (command.needs_server or not is_free):
+        if command.needs_server and not view.is_serving():
             return answer(name, {}, facts.NOT_SERVING)
-        if not is_free and (refused := refusal(name, view, request)):
-            return refused
+        asked = CommandCall(request.query)
+        if view.is_recovering:  # There is no ACL to go by yet.
+            if not (command.is_open or request.is_local):
+                return answer(name, {}, facts.NOT_SERVING)
+        elif not command.is_open:
+            rights = Rights(view, request)
+            if not rights.may_run_commands:
+                return refusal(name, request, rights) if view.is_serving() else answer(name, {}, facts.NOT_SERVING)
+            if command.changes:
+                await rights.demand_known_name()
+            asked = CommandCall(request.query, rights.path_filter())
         if command.is_slow:
-            return answer(name, await trio.to_thread.run_sync(command.tell, view, request.query))
-        return answer(name, command.tell(view, request.query))
+            return answer(name, await trio.to_thread.run_sync(command.tell, view, asked))
+        return answer(name, command.tell(view, asked))
 
     return handle

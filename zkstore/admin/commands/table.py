@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.admin import facts, java_text
 from zkstore.admin.commands import ensemble
 from zkstore.net.http.json_text import Entries
 from zkstore.server.figures import ConnectionFigures, SessionFigures
+from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_mntr
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
 Fields: TypeAlias = "Mapping[str, object]"
-Query: TypeAlias = "Mapping[str, str]"
 
 _DIGEST_VERSION: Final = 0
 """Digests are zkstore's own; Apache's have versions from 1 upwards."""
@@ -24,20 +24,27 @@ _NO_SESSION: Final = SessionFigures(0, "NA", 0, 0, -1, -1, 0, 0, 0, 0, 0)
 _LONG: Final = re.compile(r"[+-]?[0-9]{1,19}", re.ASCII)
 
 
+class CommandCall(NamedTuple):
+    """The parameters that came after the address, and which paths the caller sees."""
+
+    query: Mapping[str, str]
+    sees: PathFilter = lambda _: ()
+
+
 class AdminCommand(NamedTuple):
     """One command.
 
     Attributes:
         names: each of them calls the command; the answer has the first.
-        tell: its fields, given the parameters that came after the address.
-        is_open: any caller may ask; otherwise `answering` decides.
+        tell: its fields.
+        is_open: any caller may ask; otherwise `http_rights` decides.
         needs_server: it is answered only while clients are served.
         changes: it changes the server's state.
         is_slow: it goes through all sessions before it knows its first field.
     """
 
     names: tuple[str, ...]
-    tell: Callable[[ServerView, Query], Fields]
+    tell: Callable[[ServerView, CommandCall], Fields]
     is_open: bool = False
     needs_server: bool = True
     changes: bool = False
@@ -47,13 +54,13 @@ class AdminCommand(NamedTuple):
 # --- what they tell -------------------------------------------------------------------------------
 
 
-def _configuration(view: ServerView, _: Query) -> Fields:
+def _configuration(view: ServerView, _: CommandCall) -> Fields:
     values = facts.settings(view)
     del values["secureClientPort"]
     return {re.sub("([A-Z])", r"_\1", key).lower(): value for key, value in values.items()}
 
 
-def _connections(view: ServerView, _: Query) -> Fields:
+def _connections(view: ServerView, _: CommandCall) -> Fields:
     return _by_port(view, _whole_connection)
 
 
@@ -92,29 +99,33 @@ def _whole_connection(figures: ConnectionFigures) -> Fields:
     }
 
 
-def _dirs(view: ServerView, _: Query) -> Fields:
+def _dirs(view: ServerView, _: CommandCall) -> Fields:
     sizes = view.directory_sizes()
     return {"datadir_size": sizes.data_bytes, "logdir_size": sizes.log_bytes}
 
 
-def _dump(view: ServerView, _: Query) -> Fields:
+def _dump(view: ServerView, call: CommandCall) -> Fields:
     buckets = [*view.expiry_buckets(), *(view.local_expiry_buckets() or ())]
     ephemerals = list(view.ephemerals().items())
     return {
         "expiry_time_to_session_ids": Entries((str(each.expires_ms), list(each.session_ids)) for each in buckets),
-        "session_id_to_ephemeral_paths": Entries((str(owner), _paths(paths)) for owner, paths in ephemerals),
+        "session_id_to_ephemeral_paths": _paths_by_session(ephemerals, call.sees),
     }
 
 
-def _paths(paths: Iterable[bytes]) -> list[str]:
-    return [path.decode("utf-8", "replace") for path in list(paths)]
+def _paths_by_session(sessions: Iterable[tuple[int, Collection[bytes]]], sees: PathFilter) -> Entries:
+    return Entries(
+        (str(session_id), seen)
+        for session_id, paths in sessions
+        if (seen := [path.decode("utf-8", "replace") for path in list(sees(paths))])
+    )
 
 
-def _environment(_: ServerView, __: Query) -> Fields:
+def _environment(_: ServerView, __: CommandCall) -> Fields:
     return facts.environment()
 
 
-def _hash(view: ServerView, _: Query) -> Fields:
+def _hash(view: ServerView, _: CommandCall) -> Fields:
     return {
         "digests": [
             {"zxid": zxid, "digest": digest, "digest_version": _DIGEST_VERSION} for zxid, digest in view.digests()
@@ -122,7 +133,7 @@ def _hash(view: ServerView, _: Query) -> Fields:
     }
 
 
-def _initial_configuration(view: ServerView, _: Query) -> Fields:
+def _initial_configuration(view: ServerView, _: CommandCall) -> Fields:
     return {
         "initial_configuration": "".join(
             f"{key}={value}\n" for key, value in facts.changed_settings(view.config()).items()
@@ -130,25 +141,25 @@ def _initial_configuration(view: ServerView, _: Query) -> Fields:
     }
 
 
-def _system_properties(view: ServerView, _: Query) -> Fields:
+def _system_properties(view: ServerView, _: CommandCall) -> Fields:
     settings = {f"zookeeper.{key}": value for key, value in facts.changed_settings(view.config()).items()}
     return dict(sorted({**facts.environment(), **settings}.items()))
 
 
-def _is_read_only(view: ServerView, _: Query) -> Fields:
+def _is_read_only(view: ServerView, _: CommandCall) -> Fields:
     return {"read_only": view.is_read_only()}
 
 
-def _last_snapshot(view: ServerView, _: Query) -> Fields:
+def _last_snapshot(view: ServerView, _: CommandCall) -> Fields:
     last = view.last_snapshot()
     return {"zxid": "f" * 16, "timestamp": -1} if last is None else {"zxid": f"{last.zxid:x}", "timestamp": last.time_s}
 
 
-def _monitor(view: ServerView, _: Query) -> Fields:
+def _monitor(view: ServerView, _: CommandCall) -> Fields:
     return for_mntr(view)
 
 
-def _server_stats(view: ServerView, _: Query) -> Fields:
+def _server_stats(view: ServerView, _: CommandCall) -> Fields:
     figures, sizes, metrics = view.overview(), view.directory_sizes(), for_mntr(view)
     responses = {f"{each}_buffer_size": metrics.get(f"{each}_client_response_size", -1) for each in _EXTREMES}
     return {
@@ -183,16 +194,16 @@ def _server_stats(view: ServerView, _: Query) -> Fields:
 _EXTREMES: Final = ("last", "min", "max")
 
 
-def _stats(view: ServerView, query: Query) -> Fields:
-    return {**_server_stats(view, query), **_by_port(view, _connection)}
+def _stats(view: ServerView, call: CommandCall) -> Fields:
+    return {**_server_stats(view, call), **_by_port(view, _connection)}
 
 
-def _trace_mask(view: ServerView, _: Query) -> Fields:
+def _trace_mask(view: ServerView, _: CommandCall) -> Fields:
     return {"tracemask": view.trace_mask}
 
 
-def _set_trace_mask(view: ServerView, query: Query) -> Fields:
-    given = query.get("traceMask")
+def _set_trace_mask(view: ServerView, call: CommandCall) -> Fields:
+    given = call.query.get("traceMask")
     if given is None or not _LONG.fullmatch(given) or not -(1 << 63) <= int(given) < 1 << 63:
         what = "" if given is None else f", got {given}"
         return {"error": f"setTraceMask requires long traceMask argument{what}"}
@@ -200,35 +211,35 @@ def _set_trace_mask(view: ServerView, query: Query) -> Fields:
     return {"tracemask": view.trace_mask}
 
 
-def _watches(view: ServerView, _: Query) -> Fields:
-    return {
-        "session_id_to_watched_paths": Entries((str(watcher), _paths(paths)) for watcher, paths in view.watched_paths())
-    }
+def _watches(view: ServerView, call: CommandCall) -> Fields:
+    return {"session_id_to_watched_paths": _paths_by_session(view.watched_paths(), call.sees)}
 
 
-def _watches_by_path(view: ServerView, _: Query) -> Fields:
+def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
     return {
         "path_to_session_ids": Entries(
-            (path.decode("utf-8", "replace"), list(watchers)) for path, watchers in view.data_watches()
+            (path.decode("utf-8", "replace"), list(watchers))
+            for path, watchers in view.data_watches()
+            if call.sees([path])
         )
     }
 
 
-def _watch_summary(view: ServerView, _: Query) -> Fields:
+def _watch_summary(view: ServerView, _: CommandCall) -> Fields:
     totals = view.watch_totals()
     return {"num_connections": totals.connections, "num_paths": totals.paths, "num_total_watches": totals.watches}
 
 
-def _ruok(_: ServerView, __: Query) -> Fields:
+def _ruok(_: ServerView, __: CommandCall) -> Fields:
     return {}
 
 
-def _reset_connections(view: ServerView, _: Query) -> Fields:
+def _reset_connections(view: ServerView, _: CommandCall) -> Fields:
     view.reset_connection_statistics()
     return {}
 
 
-def _reset_server(view: ServerView, _: Query) -> Fields:
+def _reset_server(view: ServerView, _: CommandCall) -> Fields:
     view.reset_server_statistics()
     return {}
 

@@ -1,17 +1,19 @@
 """The commands that move more than figures: `snapshot` gives the whole tree as a file that Apache's server starts from,
 `restore` takes one, and `shed_connections` sends clients elsewhere.
 
-The caller needs all rights at the root, even on this machine. A process of its own writes the snapshot, so that clients
-of a busy server hardly notice.
+As at Apache's server, the caller has to say who it is and needs all rights on `/`, even on this machine. ACLs are not
+inherited, so unless it is an admin (`http_rights`), every other znode has to be open to it, too.
 """
 
 from __future__ import annotations
 
 import json
 import logging
+import secrets
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from itertools import chain, starmap
 from pathlib import Path
 from typing import Final
 
@@ -24,13 +26,17 @@ from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_within
-from zkstore.errors import ZkStoreError
+from zkstore.errors import NoAuthError, StorageError, ZkStoreError
 from zkstore.exchange.apache import snapshot_reader
 from zkstore.exchange.apache.layout import ApacheFile
+from zkstore.model.acl import SUPER, Acl, Identity, digest_id
 from zkstore.model.paths import ROOT, is_zookeepers, parent_of
+from zkstore.model.record import acl_of
 from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
+from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.server import memory, transfer_drafts
+from zkstore.server.http_rights import Rights
 from zkstore.server.view import ServerView
 from zkstore.storage.durable_files import private
 
@@ -44,7 +50,9 @@ _SHED_BYTES_MAX: Final = 4096
 _RESTORE_BYTES_MAX: Final = 1 << 50  # the disk's room is what counts
 TOO_SOON: Final = "not done: this command is running, or ran a moment ago (admin.rateLimiterIntervalInMS)"
 """The error for a request that the rate limit refuses."""
-logger = logging.getLogger(__name__)
+_CLOSED: Final = (
+    f"some znodes are closed to you; log in as super or as a user that the ACL of / names, or, {HOW_TO_PROVE}"
+)
 
 _SERVER: Final = "admin:1"  # stands for an address; the socket is there already
 
@@ -62,15 +70,24 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
         yield Route("POST", f"{url}/{name}", shed, body_bytes_max=_SHED_BYTES_MAX)
 
 
-def _guarded(name: str, view: ServerView, handler: Handler) -> Handler:
+Transfer = Callable[[Request, Rights], Awaitable[Response]]
+"""Carries out a command. Raises NoAuthError if it finds a znode that is closed to the caller."""
+
+
+def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     async def handle(request: Request) -> Response:
         if not view.is_serving():
             return answer(name, {}, facts.NOT_SERVING)
-        refused = refusal(name, view, request)
-        if refused is not None:
-            return refused
+        rights = Rights(view, request)
+        has_said_who = not rights.has_failed and (rights.proved or "authorization" in request.headers)
+        if not (has_said_who and rights.is_let_in and rights.has_all_rights_on_root):
+            return refusal(name, request, rights)
+        await rights.demand_known_name()
         begin_s = trio.current_time()
-        response = await handler(request)
+        try:
+            response = await transfer(request, rights)
+        except NoAuthError as error:
+            return refusal(name, request, rights, "; ".join([_CLOSED, *getattr(error, "__notes__", ())]))
         if response.status in _COUNTED:
             view.transfers[f"{name}_{_COUNTED[response.status]}_count"] += 1
         elif name == "restore":
@@ -80,19 +97,32 @@ def _guarded(name: str, view: ServerView, handler: Handler) -> Handler:
     return handle
 
 
+async def _demand_readable(rights: Rights, acls: Iterable[tuple[Acl, ...]]) -> None:
+    """Raises NoAuthError unless the caller may have a snapshot of znodes with these ACLs."""
+    if not rights.is_admin and not await trio.to_thread.run_sync(all, map(rights.may_copy, acls)):
+        raise NoAuthError
+
+
+async def _demand_replaceable(rights: Rights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
+    """Raises NoAuthError unless the caller may do anything to these znodes."""
+    if not rights.is_admin and not await trio.to_thread.run_sync(all, starmap(rights.may_replace, znodes)):
+        raise NoAuthError
+
+
 class _Snapshots:
-    """The command `snapshot`; it makes one at a time."""
+    """The command `snapshot`; it makes one at a time, in a process of its own, so that clients hardly notice."""
 
     def __init__(self, view: ServerView) -> None:
         self._view = view
         self._limit = RateLimit(view.config().admin_command_interval_ms)
         self._making = trio.Lock()
 
-    async def handle(self, request: Request) -> Response:
+    async def handle(self, request: Request, rights: Rights) -> Response:
         """With `streaming=false` the snapshot is made and its size reported, but it is not sent."""
         config = self._view.config()
         if not config.admin_snapshot_enabled:
             return answer("snapshot", {}, "snapshots are switched off by admin.snapshot.enabled=false", status=503)
+        await _demand_readable(rights, (acl for _, acl in self._view.acls()))
         if self._making.locked() or not self._limit.allows():
             return answer("snapshot", {}, TOO_SOON, status=429)
         async with self._making:
@@ -100,15 +130,17 @@ class _Snapshots:
             await self._view.spare_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, draft)
-            except (OSError, subprocess.CalledProcessError) as error:
+                path = Path(made["out"])
+                # A znode may have been closed meanwhile: before the export read it, or after.
+                acls_now = (acl for _, acl in self._view.acls())
+                await _demand_readable(rights, chain(snapshot_reader.acls(path), acls_now))
+                size = path.stat().st_size
+                file = await trio.open_file(path, "rb")  # It stays readable, and the next snapshot needs the name.
+            except (OSError, StorageError, subprocess.CalledProcessError) as error:
                 logger.error("a snapshot that was requested by HTTP failed: %s", _reason(error))
-                await trio.to_thread.run_sync(_remove, draft)
                 return answer("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
-            path = Path(made["out"])
-            # An open file stays readable, and the next snapshot needs the name.
-            file = await trio.open_file(path, "rb")
-            size = path.stat().st_size
-            await trio.to_thread.run_sync(_remove, draft)
+            finally:
+                await trio.to_thread.run_sync(_remove, draft)
         headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
         if request.query.get("streaming", "true").lower() != "true":
             await file.aclose()
@@ -138,14 +170,15 @@ def _remove(draft: Path) -> None:
     shutil.rmtree(draft, ignore_errors=True)
 
 
-def _reason(error: OSError | subprocess.CalledProcessError) -> str:
-    if isinstance(error, OSError):
-        return error.strerror or str(error)
-    return str(error.stderr.decode("utf-8", "replace").strip().rpartition("\n")[2])
+def _reason(error: Exception) -> str:
+    if isinstance(error, subprocess.CalledProcessError):
+        return str(error.stderr.decode("utf-8", "replace").strip().rpartition("\n")[2])
+    return getattr(error, "strerror", None) or str(error)
 
 
-def _shedding(view: ServerView) -> Handler:
-    async def handle(request: Request) -> Response:
+def _shedding(view: ServerView) -> Transfer:
+    async def handle(request: Request, rights: Rights) -> Response:
+        await _demand_replaceable(rights, view.acls())
         try:
             wish = json.loads(await request.read())
             percentage = wish["percentage"]
@@ -191,11 +224,12 @@ class Restoring:
         self._limit = RateLimit(view.config().admin_command_interval_ms)
         self._restoring = trio.Lock()
 
-    async def handle(self, request: Request) -> Response:
+    async def handle(self, request: Request, rights: Rights) -> Response:
         """Returns the zxid at which the tree is as the snapshot says."""
         config = self._view.config()
         if not config.admin_restore_enabled:
             return answer("restore", {}, "restore is switched off by admin.restore.enabled=false", status=503)
+        await _demand_replaceable(rights, self._view.acls())
         if self._restoring.locked() or not self._limit.allows():
             return answer("restore", {}, TOO_SOON, status=429)
         async with self._restoring:
@@ -204,13 +238,17 @@ class Restoring:
                 await _receive(request, draft)
                 wanted = await trio.to_thread.run_sync(_read, draft)
                 now = dict(self._view.records())
+                await _demand_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
                 plan = await trio.to_thread.run_sync(_plan, now, wanted)
                 logger.warning("%s restores a snapshot by HTTP: %d writes", request.address, len(plan.steps))
-                dial = dial_within(lambda theirs: self._view.adopt(theirs, (request.acl_address, request.port or 1)))
+                peer, identities = (request.acl_address, request.port or 1), _restorer(rights)
+                dial = dial_within(lambda theirs: self._view.adopt(theirs, peer, identities))
                 async with connect(_SERVER, dial=dial) as client:
                     warnings = await executor.carry_out(client, plan, bytes_max=config.frame_bytes_max)
                     zxid = self._view.overview().zxid
             except (OSError, ZkStoreError) as error:
+                if isinstance(error, NoAuthError) and not rights.is_admin:
+                    raise
                 text = "; ".join([str(error), *getattr(error, "__notes__", ())])
                 logger.error("the restore of a snapshot by HTTP failed: %s", text)
                 return answer("restore", {}, text, status=500)
@@ -219,6 +257,16 @@ class Restoring:
             for warning in warnings:
                 logger.warning("%s", warning)
             return answer("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
+
+
+def _restorer(rights: Rights) -> tuple[Identity, ...]:
+    """Whom a restore writes as. Unless that is super, the leader refuses writes to znodes that were closed meanwhile.
+
+    The snapshot's closed znodes are opened to the writer for a moment. A password of its own lets nobody else in then.
+    """
+    if rights.is_admin:
+        return (SUPER,)
+    return (*rights.proved, Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode())))
 
 
 async def _receive(request: Request, draft: Path) -> None:

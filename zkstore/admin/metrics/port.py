@@ -17,6 +17,7 @@ from zkstore.net.certificates import METRICS_NAMES, Certificates, TlsSettings
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Encryption, Listener, listen
+from zkstore.server import descriptors
 from zkstore.server.view import ServerView
 
 logger = logging.getLogger(__name__)
@@ -30,7 +31,12 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
     """
     certificates = _certificates(config)
     listeners = _listen(config)
-    server = HttpServer(Routes([Route("GET", "/metrics", scraping.recovers)]), names=names, certificates=certificates)
+    server = HttpServer(
+        Routes([Route("GET", "/metrics", scraping.recovers)]),
+        names=names,
+        certificates=certificates,
+        connections_max=descriptors.http_bounds().metrics_connections,
+    )
 
     def tell_of(view: ServerView) -> None:
         """Switch to the routes of the recovered server."""

@@ -9,6 +9,7 @@ import trio
 
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.server.http_rights import Rights
 from zkstore.server.metrics.reading import Reading, for_prometheus
 from zkstore.server.view import ServerView
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route]:
     """`/metrics`. Names of znodes go only to callers on this machine, unless the port `is_for_scraping` alone."""
     scraping = _Scraping(view, is_for_scraping=is_for_scraping)
-    yield Route("GET", "/metrics", scraping.answer, takes_any_host=True)
+    yield Route("GET", "/metrics", scraping.answer, takes_any_host=True, is_same_for_all=is_for_scraping)
 
 
 async def recovers(_: Request) -> Response:
@@ -32,15 +33,22 @@ class _Scraping:
         self._view = view
         self._is_for_scraping = is_for_scraping
         self._process: Process | None = None
+        self._making = trio.Lock()
+        self._count = 0
+        self._newest: dict[bool, tuple[int, Response]] = {}
 
     async def answer(self, request: Request) -> Response:
         if self._view.is_recovering:
             return await recovers(request)
-        readings = for_prometheus(self._view)
-        if not (self._is_for_scraping or request.is_local):
-            readings = [reading for reading in readings if not reading.metric.names_znodes]
-        content, content_type = await trio.to_thread.run_sync(self._text, readings)
-        return Response(content=content, content_type=content_type)
+        has_names = self._is_for_scraping or Rights(self._view, request).is_local
+        asked_after = self._count
+        async with self._making:  # Callers that have waited together share one answer, so a crowd costs two.
+            if has_names not in self._newest or self._newest[has_names][0] <= asked_after:
+                self._count += 1
+                readings = [each for each in for_prometheus(self._view) if has_names or not each.metric.names_znodes]
+                content, content_type = await trio.to_thread.run_sync(self._text, readings)
+                self._newest[has_names] = self._count, Response(content=content, content_type=content_type)
+            return self._newest[has_names][1]
 
     def _text(self, readings: Sequence[Reading]) -> tuple[bytes, str]:
         # Importing the library would add a tenth to a small server's start, so the first scrape imports it.

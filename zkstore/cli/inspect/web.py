@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import os
+import stat
 import sys
 import webbrowser
+from contextlib import ExitStack
+from tempfile import NamedTemporaryFile
 from typing import Final
 
 import trio
@@ -37,10 +41,22 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
             f"port {options.port} cannot be used: {reason}", advice="Name another one by --port"
         ) from None
     token = owner_token.new()
-    address = owner_token.link(*listeners[0].address, token)
-    screen.line(f"{address} shows {source.facts.path}, to you alone; Ctrl-C ends it")
-    sys.stdout.flush()
-    if sys.stdout.isatty() and not options.no_browser:
-        webbrowser.open(address)
-    trio.run(HttpServer(Routes(opened.routes), token=token).run, listeners)
+    link = owner_token.link(*listeners[0].address, token)
+    with ExitStack() as until_end:
+        shown, hint = link, ""
+        if _may_be_a_log():
+            file = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-link-"))
+            print(link, file=file, flush=True)
+            shown, hint = link.partition("?")[0], f" if you open the link in {file.name}"
+        screen.line(f"{shown} shows {source.facts.path}, to you alone{hint}; Ctrl-C ends it")
+        sys.stdout.flush()
+        if sys.stdout.isatty() and not options.no_browser:
+            webbrowser.open(link)
+        trio.run(HttpServer(Routes(opened.routes), token=token).run, listeners)
     return 0
+
+
+def _may_be_a_log() -> bool:
+    """A pipe is none: it leads to a script that wants the link. But a container's output goes to its log."""
+    is_pipe = stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode)
+    return owner_token.is_in_container() or not (is_pipe or sys.stdout.isatty())

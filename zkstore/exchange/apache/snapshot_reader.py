@@ -11,7 +11,7 @@ Only the length of the rest of the file shows which of the last two parts are th
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -22,6 +22,7 @@ from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
 from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.exchange.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
 from zkstore.exchange.packed import read_so_far
+from zkstore.model.acl import Acl
 from zkstore.storage.durable_files import translated
 from zkstore.storage.image import collector_paused
 
@@ -65,13 +66,23 @@ def read(file: ApacheFile, progress: Callable[[str], None]) -> ReadSnapshot:
                 pieces(content, file.path), file.path, lambda: progress(f"{file.path.name}: {read_so_far(content)}")
             )
             _read_header(window)
-            _read_tree(window, tree)
+            _feed(window, snapshot_records.read(window, tree, FIELD_BYTES_MAX))
             _check_seal(window)
             return ReadSnapshot(tree, _read_ending(window))
     except OSError as error:
         raise translated(error, file.path) from error
     except ProtocolError as error:
         raise DamageError(f"a record cannot be read ({error})", where=file.path) from error
+
+
+def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
+    """The ACLs of a snapshot's znodes, which stand at its beginning. Raises OSError and DamageError."""
+    tree = ApacheTree()
+    with path.open("rb") as content:
+        window = StreamWindow(pieces(content, path), path, lambda: None)
+        _read_header(window)
+        _feed(window, snapshot_records.read_up_to_znodes(window, tree, FIELD_BYTES_MAX))
+    yield from tree.acls.values()
 
 
 def _read_header(window: StreamWindow) -> None:
@@ -96,9 +107,9 @@ def refuse_version(version: int, where: Path) -> None:
         raise DamageError(f"file format {version} instead of {FORMAT_VERSION}", where=where)
 
 
-def _read_tree(window: StreamWindow, tree: ApacheTree) -> None:
+def _feed(window: StreamWindow, reading: Iterator[int]) -> None:
     try:
-        for needed in snapshot_records.read(window, tree, FIELD_BYTES_MAX):
+        for needed in reading:
             window.need(needed)
     except ProtocolError as error:
         raise window.damage(str(error)) from error

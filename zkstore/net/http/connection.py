@@ -19,6 +19,7 @@ import trio
 
 from zkstore.net.http import guard
 from zkstore.net.http.messages import HttpError, Producer, Request, Response
+from zkstore.net.http.slots import Slot
 
 _RECEIVE_BYTES: Final = 1 << 16
 _SEND_BYTES: Final = 1 << 16
@@ -70,12 +71,14 @@ class HttpConnection:
         bounds: Bounds,
         respond: Callable[[Request], Awaitable[Response]],
         body_bytes_max: Callable[[Request], int],
+        slot: Slot,
     ) -> None:
         self._stream = stream
         self._caller = caller
         self._bounds = bounds
         self._respond = respond
         self._body_bytes_max = body_bytes_max
+        self._slot = slot
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=bounds.head_bytes)
         self._ends_s = trio.current_time() + bounds.age_s
         self._body_left = 0
@@ -105,6 +108,7 @@ class HttpConnection:
         except HttpError as error:
             response = error.response
         await self._send(response, is_head=is_head)
+        self._slot.wait()
         return self._http.our_state is h11.DONE and self._http.their_state is h11.DONE
 
     async def _take_leave(self) -> None:
@@ -266,6 +270,7 @@ class HttpConnection:
             with trio.move_on_after(self._bounds.idle_s):
                 await self._stream.send_all(data[start : start + _SEND_BYTES])
                 self._is_cut = False
+                self._slot.note_progress()
         if self._is_cut:
             raise trio.BrokenResourceError("the client does not read the answer")
 

@@ -2,7 +2,8 @@
 
 A page can send requests to any address that its reader can reach. It cannot read the answers, unless it makes a name of
 its own mean that address meanwhile (DNS rebinding). So a request over loopback must call this server by an address or
-by a known name. And a browser's request must come from one of our own pages, unless it only follows a link.
+by a known name, and so must any browser that changes something without a real password. And a browser's request must
+come from one of our own pages, unless it only follows a link.
 
 Source: Fetch standard, "Origin header" and "forbidden request-header"; W3C, "Fetch Metadata Request Headers".
 """
@@ -45,12 +46,28 @@ def check_host(request: Request, names: Collection[str]) -> None:
     if host is None or not is_loopback(request.address):  # only HTTP/1.0, which no browser speaks, does without
         return
     name = _name(host)
-    is_known = name in names or "*" in names or name == "localhost" or name.endswith(".localhost") or _is_address(name)
-    if not is_known and not _is_passed_on(request, host):
+    if not _is_known(name, names) and not _is_passed_on(request, host):
         raise HttpError(
             421,
             f"this server does not go by the name {name!r}; ask for localhost, or add it to zkstore.adminNames",
         )
+
+
+def unknown_name(request: Request, names: Collection[str]) -> str:
+    """The name by which a browser calls this server, if a foreign page may have made it mean this server; else "".
+
+    Over TLS it cannot have: the certificate would not be for that name.
+    """
+    headers = request.headers
+    origin = headers.get("origin", "")
+    if request.is_secure or origin.startswith("https://") or not (origin or _is_browser(headers)):
+        return ""
+    name = _name(_authority(origin) if origin else headers.get("host", "localhost"))  # a proxy may replace Host
+    return "" if _is_known(name, names) else name
+
+
+def _is_known(name: str, names: Collection[str]) -> bool:
+    return name in names or "*" in names or name == "localhost" or name.endswith(".localhost") or _is_address(name)
 
 
 def _is_passed_on(request: Request, host: str) -> bool:

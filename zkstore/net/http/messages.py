@@ -38,6 +38,7 @@ class Request:
         port, own_port: those of the other end and of this one.
         is_secure: it came over TLS.
         locality: what the caller has proved about being on this machine.
+        unknown_name: see `guard.unknown_name`.
     """
 
     method: str
@@ -52,6 +53,7 @@ class Request:
     is_secure: bool = False
     rest: str = ""
     locality: Locality = Locality.STRANGER
+    unknown_name: str = ""
 
     async def read(self) -> bytes:
         """The whole body."""

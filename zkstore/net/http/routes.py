@@ -21,8 +21,11 @@ class Route(NamedTuple):
         body_bytes_max: a longer request is refused.
         changes: whether it changes something, as any method but GET may. Links and pictures on foreign pages cannot
             reach it.
-        takes_any_host: it tells a stranger nothing but figures, so it answers whatever name it is asked by.
+        takes_any_host: it tells a stranger nothing but figures, so it answers whatever name it is asked by, and
+            however many other requests wait.
         takes_any_origin: it is a file of zkstore's own, the same for everybody.
+        is_same_for_all: the handler need not know who asks, which can take milliseconds to find out.
+        is_stream: its answer is endless.
     """
 
     method: str
@@ -32,6 +35,8 @@ class Route(NamedTuple):
     changes: bool = False
     takes_any_host: bool = False
     takes_any_origin: bool = False
+    is_same_for_all: bool = False
+    is_stream: bool = False
 
     @property
     def is_safe(self) -> bool:

@@ -1,4 +1,4 @@
-"""The HTTP server: it accepts a limited number of connections, and finds the route for each request."""
+"""The HTTP server: it accepts connections, and finds the route for each request."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import errno
 import logging
 import socket
 from collections.abc import Collection, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import trio
@@ -17,6 +19,7 @@ from zkstore.net.http import guard, owner_link
 from zkstore.net.http.connection import Bounds, Caller, HttpConnection
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route, Routes
+from zkstore.net.http.slots import Slot, Slots
 from zkstore.net.listeners import Encryption, Listener, unmapped
 from zkstore.net.log_throttle import Repetition
 from zkstore.net.tls_channel import HELLO
@@ -24,13 +27,11 @@ from zkstore.net.tls_channel import HELLO
 logger = logging.getLogger(__name__)
 
 _ALERT_S: Final = 1.0
-_CONNECTIONS_MAX: Final = 128
-"""Enough for some probes, scrapers and browsers with a few connections each. Further callers are told to retry."""
+_CONNECTIONS_MAX: Final = 256
+_LOOKS_MAX: Final = 2
+"""So many threads look for the process behind a connection at once."""
 
-_TURNED_AWAY_MAX: Final = 32
-"""At most this many are told to retry at once. More are closed without an answer."""
-
-_PAUSE_S: Final = 0.5
+_PAUSE_S: Final = 0.1
 _NOTHING_LEFT: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _COMPLAIN_EVERY_MS: Final = 10_000
 
@@ -56,8 +57,8 @@ class HttpServer:
         self._names = names
         self._certificates = certificates
         self._bounds = bounds or Bounds()
-        self._connections_max = connections_max
-        self._connections = 0
+        self._slots = Slots(connections_max)
+        self._looks = trio.CapacityLimiter(_LOOKS_MAX)
         self._complaints = Repetition(_COMPLAIN_EVERY_MS)
 
     async def run(self, listeners: Sequence[Listener]) -> None:
@@ -76,17 +77,18 @@ class HttpServer:
                         raise
                     if self._may_say(text := f"no HTTP connection can be accepted: {error.strerror}"):
                         logger.error("%s", text)
-                    await trio.sleep(_PAUSE_S)
+                    await trio.sleep(0 if self._slots.close_one() else _PAUSE_S)
                     continue
-                if self._connections < self._connections_max + _TURNED_AWAY_MAX:
-                    nursery.start_soon(self._serve, stream, listener.encryption)
-                else:
-                    await trio.aclose_forcefully(stream)
+                with ExitStack() as closing, suppress(OSError):  # The caller may be gone already.
+                    closing.callback(stream.socket.close)
+                    slot = await self._slots.take(unmapped(stream.socket.getpeername()[0]))
+                    nursery.start_soon(self._serve, stream, listener.encryption, slot)
+                    closing.pop_all()
 
-    async def _serve(self, stream: trio.SocketStream, encryption: Encryption) -> None:
-        self._connections += 1
+    async def _serve(self, stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
         try:
-            await self._converse(stream, encryption)
+            with slot.scope:
+                await self._converse(stream, encryption, slot)
         except* (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as gone:
             logger.debug("an HTTP connection broke: %s", gone.exceptions[0])
         except* Exception as error:
@@ -94,11 +96,10 @@ class HttpServer:
             if self._may_say(text := f"an answer over HTTP was cut off: {error.exceptions[0]!r}"):
                 logger.exception("%s", text)
         finally:
-            self._connections -= 1
+            slot.close()
             await trio.aclose_forcefully(stream)
 
-    async def _converse(self, socket_stream: trio.SocketStream, encryption: Encryption) -> None:
-        address = unmapped(socket_stream.socket.getpeername()[0])
+    async def _converse(self, socket_stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
         stream: trio.abc.Stream = socket_stream
         certificate = None
         is_open = encryption is not Encryption.TLS
@@ -117,12 +118,10 @@ class HttpServer:
                 return
             certificate = secure.getpeercert(binary_form=True)
             is_open = True
-        respond = self._respond if is_open else _demand_tls
-        if self._connections > self._connections_max:
-            respond = _turn_away
+        respond = partial(self._respond, slot) if is_open else _demand_tls
         port, own_port = (name[1] for name in (socket_stream.socket.getpeername(), socket_stream.socket.getsockname()))
-        caller = Caller(address, certificate, port, own_port, stream is not socket_stream)
-        await HttpConnection(stream, caller, self._bounds, respond, self._body_bytes_max).serve()
+        caller = Caller(slot.address, certificate, port, own_port, stream is not socket_stream)
+        await HttpConnection(stream, caller, self._bounds, respond, self._body_bytes_max, slot).serve()
         await stream.aclose()
 
     async def _says_hello(self, stream: trio.SocketStream) -> bool:
@@ -144,11 +143,35 @@ class HttpServer:
     def _body_bytes_max(self, request: Request) -> int:
         return self._find(request).body_bytes_max
 
-    async def _respond(self, request: Request) -> Response:
+    async def _respond(self, slot: Slot, request: Request) -> Response:
+        """Probes and local callers never wait for a turn. See `slots`."""
         route = self._find(request)
+        if not route.is_same_for_all:
+            request = await self._with_caller(request)
+        if request.is_local or route.takes_any_host:
+            slot.hold()
+        else:
+            request = replace(request, body=slot.waiting_for(request.body))
+            await slot.take_turn()
+        is_kept = request.is_local
+        try:
+            if route.is_stream:
+                slot.begin_stream(is_local=request.is_local)
+            response = await self._answer(route, request)
+            is_kept = is_kept or response.is_endless
+        finally:
+            if is_kept:
+                slot.hold()
+            else:
+                slot.wait()
+        return response
+
+    async def _with_caller(self, request: Request) -> Request:
         shown, peer = owner_link.shown(request), (request.address, request.port)
-        proved = await locality.over_http(self.token, shown, request.headers, peer, request.own_port)
-        request = replace(request, locality=proved)
+        proved = await locality.over_http(self.token, shown, request.headers, peer, request.own_port, self._looks)
+        return replace(request, locality=proved, unknown_name=guard.unknown_name(request, self._names))
+
+    async def _answer(self, route: Route, request: Request) -> Response:
         if owner_link.is_followed(request):
             return owner_link.answer(request)
         try:
@@ -166,12 +189,6 @@ class HttpServer:
         for what, count in self._complaints.due(now_ms):
             logger.error("%d more times: %s", count, what)
         return self._complaints.may_say(text, now_ms)
-
-
-async def _turn_away(_: Request) -> Response:
-    raise HttpError(
-        503, "the server has too many open connections; close some, or try again later", {"Retry-After": "5"}
-    )
 
 
 async def _demand_tls(_: Request) -> Response:

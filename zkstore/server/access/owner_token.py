@@ -11,6 +11,8 @@ from __future__ import annotations
 import logging
 import os
 import secrets
+import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +23,8 @@ logger = logging.getLogger(__name__)
 
 TOKEN_FILE: Final = "owner-token"
 LINK_FILE: Final = "owner-link"
+IN_IMAGE: Final = "IN_ZKSTORE_IMAGE"
+"""The container image sets this variable for its server, which an init process may have started."""
 _BYTES_MAX: Final = 1000
 
 
@@ -34,6 +38,21 @@ def link(host: str, port: int, token: str, *, is_secure: bool = False) -> str:
     host = "127.0.0.1" if host in ("0.0.0.0", "::") else host
     where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     return f"http{'s' if is_secure else ''}://{where}/?token={token}" if is_loopback(host) else ""
+
+
+def is_in_container() -> bool:
+    """Whether this is a container's main program. All that it prints goes to a log, even at a terminal (`-t`)."""
+    return os.getpid() == 1 or IN_IMAGE in os.environ
+
+
+def show_at_terminal(line: str) -> bool:
+    """Print a line with the token in it, if this process has a terminal that no log reads. Returns whether it has."""
+    terminals = [stream for stream in (sys.stderr, sys.stdout) if stream is not None and stream.isatty()]
+    for stream in () if is_in_container() else terminals:
+        with suppress(OSError):
+            print(line, file=stream, flush=True)
+            return True
+    return False
 
 
 def leave(data_dir: Path, token: str, link: str) -> None:
