@@ -29,7 +29,7 @@ import lmdb
 from zkstore import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage import image
+from zkstore.storage import directory_moves, image
 from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, translating
 from zkstore.storage.env import MAP_BYTES, Environment, lmdb_error, translated
 from zkstore.storage.image import Counts, Mark, Progress
@@ -253,9 +253,9 @@ class Checkpoint:
         with translating(self.path):
             failpoints.hit("checkpoint.replace.before_move")
             if self.path.exists():
-                self.path.rename(self._doomed)
+                directory_moves.move(self.path, self._doomed)
             failpoints.hit("checkpoint.replace.between")
-            path.rename(self.path)
+            directory_moves.move(path, self.path)
             failpoints.hit("checkpoint.replace.before_sync")
             sync_directory(self.path.parent)
         failpoints.hit("checkpoint.replace.before_remove")
@@ -265,7 +265,7 @@ class Checkpoint:
         """Finish a `replace_by` that a crash interrupted between its two steps; else nothing. Raises StorageError."""
         with translating(self.path):
             if self._doomed.exists() and not self.path.exists():
-                path.rename(self.path)
+                directory_moves.move(path, self.path)
                 sync_directory(self.path.parent)
         shutil.rmtree(self._doomed, ignore_errors=True)
 
@@ -275,7 +275,7 @@ class Checkpoint:
             if self.path.exists():
                 shutil.rmtree(path, ignore_errors=True)
                 failpoints.hit("checkpoint.aside.before_rename")
-                self.path.rename(path)
+                directory_moves.move(self.path, path)
                 failpoints.hit("checkpoint.aside.after_rename")
                 sync_directory(self.path.parent)
 

@@ -8,6 +8,7 @@
     damaged-*/      all that was here when a member of an ensemble began anew, see `quarantine`
     past-*/, former-*/   what was here before another tree took its place, see `former_history`
     snapshots/      compact copies of tree/, one directory each, named by zxid in 16 hex digits
+    *.zkstore-move  says that a directory is being moved file by file, see `directory_moves`
     lock            held by the one server that owns the directory
     clean           note of an orderly stop
     opening         exists while a server opens and recovers; if it is left behind, that start crashed

@@ -16,6 +16,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from zkstore.storage import directory_moves
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import bytes_below, make_directory, sync_directory, translated
 from zkstore.storage.lock import DirectoryLock
@@ -60,10 +61,12 @@ def move(directory: DataDirectory) -> Path | None:
     target = _place(directory, _FORMER)
     try:
         make_directory(target)
-        shutil.move(directory.log, target / "log")  # which may have a disk of its own
+        for root in directory.roots:
+            directory_moves.finish(root)
+        directory_moves.move(directory.log, target / "log")
         for name in _MOVED:
             with suppress(FileNotFoundError):
-                (directory.root / name).rename(target / name)
+                directory_moves.move(directory.root / name, target / name)
         sync_directory(directory.root)
     except OSError as error:
         raise translated(error, target) from error

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
-from zkstore.storage import probe
+from zkstore.storage import directory_moves, probe
 from zkstore.storage.directory import ASIDE_PREFIX, DataDirectory
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, translated
 from zkstore.storage.facts import Epochs, read_facts
@@ -87,6 +87,7 @@ def _locked(directory: DataDirectory) -> Iterator[None]:
     try:
         for root in directory.roots:
             locks.append(DirectoryLock(root))
+            directory_moves.finish(root)
         yield
     finally:
         for lock in locks:
@@ -112,7 +113,7 @@ def _move_one(source: Path, target: Path) -> None:
     if not source.exists():
         return
     if not target.exists():
-        source.rename(target)
+        directory_moves.move(source, target)
     elif source.is_dir():
         shutil.rmtree(source)
     else:

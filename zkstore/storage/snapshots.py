@@ -7,8 +7,10 @@ removed by the next snapshot.
 
 from __future__ import annotations
 
+import logging
 import re
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -17,7 +19,7 @@ from zkstore import failpoints
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage import image
+from zkstore.storage import directory_moves, image
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import (
     bytes_below,
@@ -31,6 +33,8 @@ from zkstore.storage.durable_files import (
 from zkstore.storage.env import Environment
 from zkstore.storage.image import Mark
 from zkstore.storage.large_files import Haste
+
+logger = logging.getLogger(__name__)
 
 _NAME: Final = re.compile("[0-9a-f]{16}")
 _DRAFT: Final = ".draft"
@@ -60,7 +64,7 @@ class Snapshots:
         if not self.path.is_dir():
             return []
         entries = [entry for entry in self.path.iterdir() if _NAME.fullmatch(entry.name)]
-        return sorted(Snapshot(int(entry.name, 16), entry) for entry in entries)
+        return sorted(Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_going(entry))
 
     def newest(self) -> Snapshot | None:
         """The snapshot with the highest zxid, if there is any."""
@@ -72,6 +76,8 @@ class Snapshots:
         Raises DiskFullError, GivenUpError and StorageError; nothing is left behind then.
         """
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
+        if directory_moves.is_going(snapshot.path):
+            directory_moves.finish(self.path)
         if snapshot.path.exists():
             return snapshot
         draft = self.path / _DRAFT
@@ -96,7 +102,7 @@ class Snapshots:
         self._remove_draft()
         with translating(self.path):
             failpoints.hit("snapshot.remove.before_rename")
-            (self.path / f"{zxid:016x}").rename(self.path / _DRAFT)
+            directory_moves.discard(self.path / f"{zxid:016x}", self.path / _DRAFT)
         failpoints.hit("snapshot.remove.after_rename")
         self._remove_draft()
 
@@ -111,12 +117,24 @@ class Snapshots:
             draft.rename(self.path / f"{zxid:016x}")
             sync_directory(self.path)
 
+    def finish_removing(self) -> None:
+        """Remove what is left of snapshots that could not be renamed. A failure is only logged: `all` skips them."""
+        try:
+            directory_moves.finish(self.path)
+        except StorageError as error:
+            logger.error("an old snapshot is not removed. %s", error)
+
     def _remove_draft(self) -> None:
         """Once its name is gone from the disk, too: else a power cut may bring back a snapshot without its files."""
         if (self.path / _DRAFT).exists():
             with translating(self.path):
                 sync_directory(self.path)
             shutil.rmtree(self.path / _DRAFT, ignore_errors=True)
+        if (self.path / _DRAFT).exists():  # The next snapshot needs that name.
+            left = self.path / f".left-{time.time_ns()}"
+            with translating(self.path):
+                directory_moves.move(self.path / _DRAFT, left)
+            logger.error("%s: the files of an old snapshot cannot be removed; delete this directory yourself", left)
 
 
 def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tree, Mark]:

@@ -12,10 +12,12 @@ another one at a time; these two, and any number of readers of `log`, may run in
 
 from __future__ import annotations
 
+import logging
 import os
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -25,6 +27,7 @@ from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import (
     checked_json,
+    directory_moves,
     durable_files,
     image,
     lmdb_conversion,
@@ -48,6 +51,8 @@ from zkstore.storage.snapshots import Outgoing, OutgoingTrees, Snapshot, Snapsho
 from zkstore.wire import segment as segments_
 from zkstore.wire import versions
 from zkstore.wire.segment import Segment
+
+logger = logging.getLogger(__name__)
 
 SNAPSHOTS_KEPT: Final = 3
 """Default of `autopurge.snapRetainCount`; the same number as Apache's."""
@@ -103,6 +108,7 @@ class Store:
         self._is_suspect = is_suspect
         self._outgoing = OutgoingTrees()
         self._expected: Tree | None = None
+        self._stuck: set[int] = set()  # snapshots that the purge under way could not remove
 
     @classmethod
     def open(
@@ -125,6 +131,8 @@ class Store:
             directory_.prepare(directory)
             for owned in directory.roots:
                 locks.append(DirectoryLock(owned))
+                directory_moves.finish(owned)
+            Snapshots(directory.snapshots).finish_removing()
             is_suspect = directory.opening.exists()
             with suppress(OSError):  # on a full disk a server starts all the same
                 directory.opening.touch()
@@ -346,20 +354,33 @@ class Store:
         """
         is_checked = False
         for _ in range(steps_max):
+            history = self.history()
+            history = replace(history, snapshots=[each for each in history.snapshots if each[0] not in self._stuck])
             drop = retention.next_drop(
-                self.history(), history_bytes_max=self.history_bytes_max, snapshots_kept=self._snapshots_kept
+                history, history_bytes_max=self.history_bytes_max, snapshots_kept=self._snapshots_kept
             )
             if drop is None:
-                return False
+                break
             newest = self.snapshots.newest()
             if newest is not None and not is_checked:
                 snapshots.check(newest)
                 is_checked = True
             if isinstance(drop, retention.DropSnapshot):
-                self.snapshots.remove(drop.zxid)
+                self._drop_snapshot(drop.zxid)
             elif self.log.drop_before(drop.zxid, PURGE_SEGMENTS, _PURGE_BYTES) == 0:
-                return False
-        return True
+                break
+        else:
+            return True
+        self._stuck.clear()
+        return False
+
+    def _drop_snapshot(self, zxid: int) -> None:
+        """An old snapshot that stays harms no data. So the purge goes on without it, and the next one tries again."""
+        try:
+            self.snapshots.remove(zxid)
+        except StorageError as error:
+            self._stuck.add(zxid)
+            logger.error("the old snapshot of %#x is not removed. %s", zxid, error)
 
     def history(self) -> retention.Holdings:
         """The snapshots and the log that are kept, with their sizes."""

@@ -1,0 +1,95 @@
+"""Moves and removes directories so that a crash leaves no half of one, also where they cannot be renamed.
+
+overlayfs refuses to rename a directory that came with a container's image (EXDEV), and no system renames one to another
+disk. Such a directory goes file by file. A note beside it says meanwhile that it is going, and where to, so that
+`finish` can do the rest after a crash:
+
+    NAME.zkstore-move    the target, relative to the note; empty if the directory is being removed
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from zkstore.storage.durable_files import replace_file, sync_directory, sync_file, translating
+
+_NOTE: Final = ".zkstore-move"
+
+
+def move(source: Path, target: Path) -> None:
+    """Move a directory or a file to a new name. The caller syncs both parents. Raises OSError and StorageError."""
+    if not _rename(source, target):
+        _go_by_files(source, os.path.relpath(target.parent.resolve() / target.name, source.parent.resolve()))
+
+
+def discard(source: Path, trash: Path) -> None:
+    """Like `move`, for a directory that the caller will remove at `trash`. It may be removed at once instead."""
+    if not _rename(source, trash):
+        _go_by_files(source, "")  # To move a file out of an image is to copy it.
+
+
+def is_going(path: Path) -> bool:
+    """Whether a directory is being moved or removed, so that any of its files may be missing."""
+    return _note_of(path).exists()
+
+
+def finish(parent: Path) -> None:
+    """Complete what a crash or an error has interrupted in a directory that this process owns. Raises StorageError."""
+    with translating(parent):
+        for note in list(parent.glob(f"*{_NOTE}")):
+            _carry_out(note)
+
+
+def _rename(source: Path, target: Path) -> bool:
+    """False if the system cannot do that in one step."""
+    try:
+        source.rename(target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        return False
+    return True
+
+
+def _note_of(path: Path) -> Path:
+    return path.with_name(path.name + _NOTE)
+
+
+def _go_by_files(source: Path, target: str) -> None:
+    replace_file(_note_of(source), os.fsencode(target))
+    _carry_out(_note_of(source))
+
+
+def _carry_out(note: Path) -> None:
+    """Each step can be repeated."""
+    source, target = note.with_name(note.name.removesuffix(_NOTE)), os.fsdecode(note.read_bytes())
+    if os.path.lexists(source):
+        if target:
+            _move_by_files(source, note.parent / target)
+        else:
+            shutil.rmtree(source)
+    sync_directory(note.parent)
+    note.unlink()
+    sync_directory(note.parent)  # Else a power cut may bring the note back, for a new directory of the same name.
+
+
+def _move_by_files(source: Path, target: Path) -> None:
+    """Each file is on disk at the target before it leaves the source."""
+    if source.is_dir() and not source.is_symlink():
+        target.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(target.parent)
+        for child in sorted(source.iterdir()):
+            _move_by_files(child, target / child.name)
+        source.rmdir()
+        return
+    if not _rename(source, target):
+        target.unlink(missing_ok=True)
+        shutil.copy2(source, target, follow_symlinks=False)
+        if not target.is_symlink():
+            sync_file(target)
+    sync_directory(target.parent)
+    source.unlink(missing_ok=True)
