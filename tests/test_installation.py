@@ -57,6 +57,18 @@ def test_only_a_python_without_a_wheel_needs_a_compiler(machine: Path) -> None:
     assert "no wheel for Python 3.12 with musl." in complaint((3, 12), "musl")
 
 
+def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "abiflags", "t")
+    assert "no wheel for Python 3.14 without the GIL." in complaint((3, 14))
+
+
+@pytest.mark.parametrize("state", ["not_built", "stale", "broken"])
+def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
+    advice = quick.MEANINGS[quick.ExtensionState(state)]
+    assert "pip install --force-reinstall --no-cache-dir" in advice
+    assert "uv cache clean zkstore" in advice
+
+
 def test_the_installation_names_the_tools_that_are_missing(machine: Path) -> None:
     assert "lacks gcc, patch, Python's headers." in complaint((3, 15))
     (machine / "gcc").touch(0o755)

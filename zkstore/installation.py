@@ -3,7 +3,7 @@
 setuptools makes the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this machine.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
 
-This module must import nothing but the standard library, because pip runs it before any dependency is installed.
+It must import only the standard library and `system`, because pip runs it before any dependency is installed.
 """
 
 from __future__ import annotations
@@ -26,13 +26,16 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore import system
+
 _QUICK: Final = Path("zkstore/quick")  # An installer calls the hooks in the project's root.
 _FLAGS: Final = ("-O2", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-fPIC")
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
 _REMEDY: Final = """\
-lmdb has wheels for Python 3.11 to 3.14 with glibc. Use one of those, or install the tools that compile lmdb:
+lmdb has wheels for Python 3.11 to 3.14 with glibc or on macOS, and with the GIL.
+Use one of those, or install the tools that compile lmdb:
     Debian, Ubuntu:  apt install gcc libc6-dev patch python3-dev
     Fedora, RHEL:    dnf install gcc patch python3-devel
     Alpine:          apk add gcc musl-dev patch python3-dev"""
@@ -56,12 +59,13 @@ def explain(error: BaseException) -> str | None:
 def check_lmdb_can_be_installed() -> None:
     """Exit with advice if pip would have to compile lmdb and cannot. pip's own error does not say what to install."""
     is_musl = "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or "")
-    has_wheel = sys.version_info[:2] <= _NEWEST_WITH_WHEEL and not is_musl
+    kind = " with musl" if is_musl else " without the GIL" if "t" in sys.abiflags else ""
+    has_wheel = sys.version_info[:2] <= _NEWEST_WITH_WHEEL and not kind
     if has_wheel or os.environ.get(_SKIP) or Path(sysconfig.get_path("platlib"), "lmdb").is_dir():
         return
     missing = _missing(_compiler()[0], "patch")
     if missing:
-        python = f"Python {sys.version_info[0]}.{sys.version_info[1]}{' with musl' if is_musl else ''}"
+        python = f"Python {sys.version_info[0]}.{sys.version_info[1]}{kind}"
         raise SystemExit(
             f"zkstore needs the package lmdb, which has no wheel for {python}.\n"
             f"pip cannot compile it here, because this machine lacks {', '.join(missing)}.\n{_REMEDY}\n"
@@ -87,7 +91,7 @@ def _binary() -> Path:
 def compile_extension(scratch: Path) -> bytes | None:
     """The extension for this Python, made in `scratch`. None where it cannot be built; one line on stderr says why."""
     try:
-        if sys.platform != "linux" or sys.implementation.name != "cpython" or "t" in sys.abiflags:
+        if not system.can_have_extension():
             why = "it needs Linux, and CPython with the GIL"
         elif missing := _missing(_compiler()[0]):
             why = f"this machine lacks {' and '.join(missing)}; {_GET_COMPILER}"

@@ -31,14 +31,18 @@ class ExtensionState(StrEnum):
     BROKEN = "broken"
 
 
-_REBUILD: Final = "install zkstore again to rebuild it"
+_AGAIN: Final = (  # pip and uv would reuse the wheel that they have built before.
+    "install zkstore again without the cache (pip install --force-reinstall --no-cache-dir; for uv, first"
+    " uv cache clean zkstore)"
+)
 MEANINGS: Final = {
     ExtensionState.USED: "with the C extension",
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
-    ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; for more speed, install gcc and"
-    " Python's headers (Debian: apt install gcc libc6-dev python3-dev), then install zkstore again",
-    ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_REBUILD}",
-    ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_REBUILD}",
+    ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a Python with the"
+    " GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev), then"
+    f" {_AGAIN}",
+    ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
+    ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
 }
 """Each continues the words "it runs"."""
 
