@@ -13,6 +13,7 @@ import subprocess
 import sys
 import sysconfig
 import tarfile
+import tomllib
 import zipfile
 from pathlib import Path
 
@@ -67,6 +68,12 @@ def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
     advice = quick.MEANINGS[quick.ExtensionState(state)]
     assert "pip install --force-reinstall --no-cache-dir" in advice
     assert "uv cache clean zkstore" in advice
+
+
+def test_uv_builds_again_when_a_source_of_the_extension_changes() -> None:
+    keys = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["uv"]["cache-keys"]
+    watched = {path for key in keys if "file" in key for path in ROOT.glob(key["file"])}
+    assert {ROOT / "pyproject.toml", *(ROOT / "zkstore" / "quick").glob("*.[ch]")} <= watched
 
 
 def test_the_installation_names_the_tools_that_are_missing(machine: Path) -> None:
