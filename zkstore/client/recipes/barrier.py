@@ -113,7 +113,7 @@ class Barrier(Site):
                     await clean_up(self._client, vigil.end)
 
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
-            if await in_any_term(self._client, is_lifted):
+            if await in_any_term(self._client, is_lifted, is_patient=True):
                 return
         raise self._timeout(f"the barrier {self.path} was not lifted", limit_s)
 

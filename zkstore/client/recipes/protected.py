@@ -62,7 +62,7 @@ class RecipeClient(Protocol):
     @property
     def failure(self) -> str: ...
 
-    async def term(self) -> Term: ...
+    async def term(self, *, is_patient: bool = True) -> Term: ...
 
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None: ...
 
@@ -78,10 +78,12 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
             await anyio.sleep(_PAUSE_S)
 
 
-async def in_any_term(client: RecipeClient, read: Callable[[Operations], Awaitable[T]]) -> T:
+async def in_any_term(
+    client: RecipeClient, read: Callable[[Operations], Awaitable[T]], *, is_patient: bool = False
+) -> T:
     """Repeat `read` in the next session if one ends under it. Raises SessionLostError if no other will come."""
     while True:
-        term = await client.term()
+        term = await client.term(is_patient=is_patient)
         with suppress(SessionLostError):
             return await read(term.client)
 

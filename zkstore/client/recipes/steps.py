@@ -69,7 +69,7 @@ class Site:
     async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
         """Call `write` with a ticket below `parent`; again in the next session, if it has certainly not written."""
         while True:
-            ops = (await self._client.term()).client
+            ops = (await self._client.term(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
             ticket = Ticket(ops, path)
             try:
