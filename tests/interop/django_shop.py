@@ -4,7 +4,7 @@ import os
 import time
 
 import django
-from celery import Celery, signals
+from celery import Celery
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.db import connection
@@ -29,7 +29,6 @@ application = get_wsgi_application()
 app = Celery("django_shop", broker="filesystem://")
 app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
 app.conf.update(worker_prefetch_multiplier=0, worker_enable_remote_control=False)
-signals.worker_process_shutdown.connect(lambda **_: client.close(), weak=False)
 
 
 def order():

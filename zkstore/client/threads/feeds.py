@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final, Generic, Self, TypeVar
 
 from zkstore.client.threads.loop import LoopJob, LoopThread, Reference
-from zkstore.client.threads.waiting import Bell, Mutex, call_back, check_callback, deadline_in, in_thread
+from zkstore.client.threads.waiting import Mutex, ThreadBell, call_back, check_callback, deadline_in, in_thread
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError
 from zkstore.limits import WATCH_EVENTS_MAX
@@ -68,7 +68,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self.closed = False
         self._callback = callback
         self._events: deque[WatchEvent] = deque()
-        self._came = Bell()
+        self._came = ThreadBell()
         self._end: ClientError | None = None
         self._calling = Mutex()
         self._loop: LoopThread | None = None
@@ -80,7 +80,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         if not isinstance(watch, BlockingWatch):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         if watch._loop is not None and watch._loop.is_inherited:  # The parent's thread may have been in the callback.
-            watch._events, watch._came, watch._calling = deque(), Bell(), Mutex()
+            watch._events, watch._came, watch._calling = deque(), ThreadBell(), Mutex()
         watch._loop, watch._reference = loop, loop.reference()
         loop.watches.add(watch)
 

@@ -443,7 +443,11 @@ def _close_all_after_other_threads() -> None:
 
 @cache
 def _close_at_exit_of_worker(pid: int) -> None:
-    """A worker of multiprocessing ends without running `atexit`; it has finalizers instead."""
+    """The workers of Celery's prefork pool and of multiprocessing end without running `atexit`."""
+    signals, billiard = sys.modules.get("celery.signals"), sys.modules.get("billiard.process")
+    # Only in the worker, so that it comes after the handlers that the program has connected at import.
+    if signals is not None and billiard is not None and billiard.current_process().name != "MainProcess":
+        signals.worker_process_shutdown.connect(lambda **_: _close_all(), weak=False)
     if (util := sys.modules.get("multiprocessing.util")) is None:
         return
 

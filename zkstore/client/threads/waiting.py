@@ -99,7 +99,7 @@ class ThreadLatch:
             self._greenlets.remove(wake)
 
 
-class Bell:
+class ThreadBell:
     """Wakes all who wait for something to change. Take `next` first, then look, then wait for it."""
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ class Mutex:
 
     def __init__(self) -> None:
         self._lock = _native_lock()
-        self._released = Bell()
+        self._released = ThreadBell()
 
     def try_acquire(self) -> bool:
         return self._lock.acquire(blocking=False)
