@@ -90,10 +90,11 @@ def test_a_wrong_argument_raises(passes: Passes) -> None:
         "commit_all": (replica, replica._commits, [Proposal(UNKNOWN_TXN, None, 0, 0, 0)], 100),
         "take_forwards": (replica, play.leading, 1, 2, ((0,) * 8,), max),
         "sum_up": ({b"/": b""}, {}, {}),
-        "receive_all": ([(1, 1)], {None: None}),
+        "receive_all": ([(1, 1)], {None: None}, print),
         "send_all": ([conversation], {None: None}),
     }
-    unimportant = {("take_forwards", 0), ("take_forwards", 2), ("take_forwards", 3)}  # Not looked at, or handed on.
+    # Not looked at, or handed on.
+    unimportant = {("take_forwards", 0), ("take_forwards", 2), ("take_forwards", 3), ("receive_all", 2)}
     for name, right in calls.items():
         function = getattr(passes, name)
         for too_few_or_many in (right[:-1], (*right, None)):
@@ -144,7 +145,7 @@ def test_a_pass_raises_before_anything_is_bound(passes: Passes) -> None:
     program = (
         "import importlib.util, sys\n"
         "passes = importlib.util.module_from_spec(importlib.util.spec_from_file_location('_passes', sys.argv[1]))\n"
-        "for call in 'sum_up({b\"/\": None}, {}, {})', 'receive_all([], {})', 'serve_all(1, [(1, 1)], print)':\n"
+        "for call in 'sum_up({b\"/\": None}, {}, {})', 'receive_all([], {}, id)', 'serve_all(1, [(1, 1)], print)':\n"
         "    try: eval('passes.' + call)\n"
         "    except TypeError: print('raised')\n"
     )

@@ -88,7 +88,9 @@ def test_all_that_has_arrived_is_received_in_order_over_several_batches(passes: 
         sent = [Random(number).randbytes(size) for number, size in enumerate(sizes)]
         for client, data in zip(clients, sent, strict=True):
             client.sendall(data)
-        arrived, left = passes.receive_all([(each, IN) for each in world.port.connections], world.port.connections)
+        arrived, left = passes.receive_all(
+            [(each, IN) for each in world.port.connections], world.port.connections, print
+        )
         assert left == []
         assert list(arrived) == [each.conversation for each in connections]
         assert list(arrived.values()) == [data[: limits.RECEIVE_BYTES] for data in sent]
@@ -103,10 +105,20 @@ def test_python_receives_where_anything_is_special(passes: Passes) -> None:
         channel: Any = object()
         tls.channel, draining.draining_until_ms = channel, 1
         events = [(each.socket.fileno(), IN | OUT if each is writable else IN) for each in connections] + [(-1, IN)]
-        arrived, left = passes.receive_all(events, world.port.connections)
+        arrived, left = passes.receive_all(events, world.port.connections, print)
         assert arrived == {plain.conversation: b"x"}
         assert sorted(left) == sorted(events[:3] + events[4:])
         assert [each.socket.recv(9) for each in (tls, draining, writable)] == [b"x"] * 3
+
+
+def test_a_reset_just_before_the_receive_is_reported_and_not_taken_for_an_end_of_file(passes: Passes) -> None:
+    with port_with(1) as (world, [client], [connection]):
+        connection.socket.send(b"unread")
+        client.close()
+        errors: list[tuple[Connection, type[OSError]]] = []
+        events = [(connection.socket.fileno(), IN)]
+        got = passes.receive_all(events, world.port.connections, lambda each, error: errors.append((each, type(error))))
+        assert (got, errors) == (({}, []), [(connection, ConnectionResetError)])
 
 
 def test_python_sends_where_anything_is_special(passes: Passes) -> None:

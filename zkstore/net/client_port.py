@@ -215,7 +215,7 @@ class ClientPort:
     def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
         """Receive from all of a cohort, then answer all, then send to all. Other sources go to `reports`."""
         connections = self.connections
-        plain, events = self._receive_all(events, connections)
+        plain, events = self._receive_all(events, connections, self._break_off)
         if plain:
             self._replica.receive_all(plain.items())
             if self._looks:
@@ -248,7 +248,10 @@ class ClientPort:
                 self._hear_no_more(connection)
 
     def _receive_plain(
-        self, events: Sequence[tuple[int, int]], connections: Mapping[int, Connection]
+        self,
+        events: Sequence[tuple[int, int]],
+        connections: Mapping[int, Connection],
+        break_off: Callable[[Connection, OSError], None],
     ) -> tuple[dict[Conversation, bytes], list[tuple[int, int]]]:
         """What has arrived without TLS, and the events that are left. An end of file is left; it shows again."""
         arrived, left = {}, []
@@ -267,7 +270,7 @@ class ClientPort:
                 except BlockingIOError:
                     continue
                 except OSError as error:
-                    self._break_off(connection, error)
+                    break_off(connection, error)
                     continue
             left.append((descriptor, event))
         return arrived, left
@@ -430,7 +433,8 @@ class ClientPort:
                 self._replica.figures.connections_rejected += 1
                 if self._refusals.may_say(refusal, self._replica.now_ms):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
-                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+                with contextlib.suppress(OSError):
+                    accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 accepted.close()
                 continue
             self._open(accepted, host, port, encryption)
@@ -452,7 +456,8 @@ class ClientPort:
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption) -> None:
         accepted.setblocking(False)
         if accepted.family != socket.AF_UNIX:
-            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
+                accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         conversation = self._replica.converse((host, port), _fixed_bytes(encryption))
         connection = Connection(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:

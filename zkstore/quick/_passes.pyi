@@ -12,7 +12,11 @@ class Passes(Protocol):
     source_crc: int
     def bind(self, **names: object) -> None: ...
     def receive_all(
-        self, events: Sequence[tuple[int, int]], connections: Mapping[int, object], /
+        self,
+        events: Sequence[tuple[int, int]],
+        connections: Mapping[int, object],
+        break_off: Callable[[Any, OSError], None],
+        /,
     ) -> tuple[dict[Any, bytes], list[tuple[int, int]]]: ...
     def serve_all(
         self,

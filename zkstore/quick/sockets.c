@@ -1,6 +1,7 @@
 /* Receiving from many clients and sending to many, as `ClientPort._receive_plain` and `_send_plain` do.
  * Other threads get the interpreter once for a whole batch, not once for each socket. */
 #include "objects.h"
+#include <errno.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 
@@ -10,16 +11,22 @@ typedef struct {
     PyObject *connection, *subject; /* both owned: the event that was reported, or the bytes to send */
     int descriptor;
     ssize_t moved_bytes;
+    int error; /* errno of a recv that failed, else 0 */
 } Job;
 
 static bool is_plain(PyObject *connection) {
     return GET(connection, Connection, channel) == Py_None && GET(connection, Connection, draining_until_ms) == Py_None;
 }
 
-/* receive_all(events, connections) -> ({conversation: bytes}, the events that are left to Python)
- * An end of file or an error is left, too: the socket tells Python again. */
+static void report(PyObject *break_off, PyObject *connection, int code) {
+    OWNED PyObject *error = PyErr_Occurred() ? NULL : PyObject_CallFunction(PyExc_OSError, "is", code, strerror(code));
+    CALL(break_off, connection, error);
+}
+
+/* receive_all(events, connections, break_off) -> ({conversation: bytes}, the events that are left to Python)
+ * An end of file is left, too: it shows again. An error shows only once, so it goes to break_off(connection, error). */
 PASS(receive_all) {
-    TAKES(2);
+    TAKES(3);
     OWNED PyObject *events = PySequence_Tuple(arguments[0]), *arrived = PyDict_New(), *left = PyList_New(0);
     Py_ssize_t room = number(py.RECEIVE_BYTES), total = size_of(events);
     /* The pages that no bytes are received into cost nothing. */
@@ -31,7 +38,7 @@ PASS(receive_all) {
         for (; next < total && job_count < BATCH; next++) {
             PyObject *event = field(events, next), *connection = find(arguments[1], field(event, 0));
             if (connection && number(field(event, 1)) == EPOLLIN && is_plain(connection))
-                jobs[job_count++] = (Job){ref(connection), ref(event), (int)number(field(event, 0)), 0};
+                jobs[job_count++] = (Job){ref(connection), ref(event), (int)number(field(event, 0)), 0, 0};
             else
                 append(left, event);
         }
@@ -39,6 +46,7 @@ PASS(receive_all) {
             Py_BEGIN_ALLOW_THREADS
             for (Py_ssize_t used = 0; last < job_count && used <= room; last++) {
                 jobs[last].moved_bytes = recv(jobs[last].descriptor, buffer + used, room, MSG_DONTWAIT);
+                if (jobs[last].moved_bytes < 0 && errno != EAGAIN && errno != EINTR) jobs[last].error = errno;
                 used += Py_MAX(jobs[last].moved_bytes, 0);
             }
             Py_END_ALLOW_THREADS
@@ -48,6 +56,7 @@ PASS(receive_all) {
                 Py_ssize_t size = Py_MAX(job->moved_bytes, 0);
                 OWNED PyObject *data = size ? bytes_of(at, size) : NULL;
                 if (data) store(arrived, GET(connection, Connection, conversation), data);
+                else if (job->error) report(arguments[2], connection, job->error);
                 else append(left, event);
                 at += size;
             }
@@ -106,7 +115,7 @@ PASS(send_all) {
             if (is_usual && !PyList_GET_SIZE(out)) continue;
             if (is_usual && (data = joined(out))) {
                 OWNED PyObject *descriptor = ASK_METHOD(fileno, GET(connection, Connection, socket));
-                jobs[job_count++] = (Job){ref(connection), data, (int)number(descriptor), 0};
+                jobs[job_count++] = (Job){ref(connection), data, (int)number(descriptor), 0, 0};
             } else {
                 append(left, connection);
             }
