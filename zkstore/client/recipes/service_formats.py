@@ -1,17 +1,23 @@
-"""How an instance of a service is written into a znode: as a serverset member, as Curator does it, or as Nerve does.
+"""How an instance of a service is written into a znode, by zkstore and by other programs. Nothing here does I/O.
 
-Each format is a JSON object in a child of the service's znode. Nothing here does I/O.
+`READERS` has a row for each kind of entry, `_STATUSES` for each way to say that it takes no requests, and `FORMATS` for
+each kind that can be announced.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 _JAVA_MAP: Final = "java.util.LinkedHashMap"
+_SPRING_CLASS: Final = "org.springframework.cloud.zookeeper.discovery.ZookeeperInstance"
+_SPRING_URI: Final = ("scheme", "://", "address", ":", "port")
 _INT_MAX: Final = 2**31 - 1
+_UNUSED_PORTS: Final = (None, -1, 0, "-1", "0", "")
 
 
 class Endpoint(NamedTuple):
@@ -40,9 +46,10 @@ class Instance:
         endpoints: further addresses by name. Curator's `sslPort` is the endpoint `ssl`.
         metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is no JSON object
             stands under the key `payload`.
-        status: `ALIVE` if it takes requests. Curator's `enabled: false` reads as `STOPPED`.
+        status: `ALIVE` if it takes requests. Curator's `enabled: false` reads as `STOPPED`, and Spring's status as it
+            is, such as `OUT_OF_SERVICE`.
         name: the name of its znode.
-        format: `serverset`, `curator` or `nerve`.
+        format: `serverset`, `curator` (also for Spring's), `nerve`, `druid`, `kafka` or `dubbo`.
     """
 
     host: str
@@ -74,6 +81,31 @@ def endpoint_of(host: object, port: object, what: str) -> Endpoint:
     return Endpoint(host, port)
 
 
+def _found_endpoint(host: object, port: object, what: str) -> Endpoint:
+    """As `endpoint_of`, for what others write: an IPv6 address may have brackets, and a port may be text."""
+    if isinstance(host, str) and host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    if isinstance(port, str) and port.isascii() and port.isdigit() and len(port) <= 5:
+        port = int(port)
+    return endpoint_of(host, port, what)
+
+
+def _plain_and_ssl(host: object, port: object, ssl_port: object) -> tuple[Endpoint, dict[str, Endpoint]]:
+    """The address and the endpoints of an instance that has one of these ports, or both."""
+    ssl = None if ssl_port in _UNUSED_PORTS else _found_endpoint(host, ssl_port, "the instance's SSL endpoint")
+    address = ssl if ssl and port in _UNUSED_PORTS else _found_endpoint(host, port, "the instance")
+    return address, {"ssl": ssl} if ssl else {}
+
+
+def _url_endpoint(url: object, what: str) -> Endpoint:
+    host = port = None
+    if isinstance(url, str):
+        with suppress(ValueError):
+            parts = urlsplit(f"//{url.partition('://')[2]}")  # Kafka's schemes may have underscores.
+            host, port = parts.hostname, parts.port
+    return endpoint_of(host, port, what)
+
+
 def _object(value: object, what: str) -> dict[str, Any]:
     if value is not None and not isinstance(value, dict):
         raise ValueError(f"{what} must be a JSON object, not {value!r:.60}")
@@ -89,7 +121,7 @@ def _shard(value: object) -> int | None:
 def _read_serverset(name: str, entry: dict[str, Any]) -> Instance:
     def endpoint(value: object, what: str) -> Endpoint:
         pair = _object(value, what)
-        return endpoint_of(pair.get("host"), pair.get("port"), what)
+        return _found_endpoint(pair.get("host"), pair.get("port"), what)
 
     host, port = endpoint(entry["serviceEndpoint"], "serviceEndpoint")
     others = _object(entry.get("additionalEndpoints"), "additionalEndpoints")
@@ -113,14 +145,12 @@ def _write_serverset(instance: Instance, service: str, now_ms: int) -> dict[str,
 
 
 def _read_curator(name: str, entry: dict[str, Any]) -> Instance:
-    port, ssl_port, payload = entry.get("port"), entry.get("sslPort"), entry.get("payload")
-    host, port = endpoint_of(entry["address"], ssl_port if port is None else port, "the instance")
-    endpoints = {} if ssl_port is None else {"ssl": endpoint_of(host, ssl_port, "sslPort")}
+    (host, port), endpoints = _plain_and_ssl(entry["address"], entry.get("port"), entry.get("sslPort"))
+    payload = entry.get("payload")
     metadata = payload if isinstance(payload, dict) else {} if payload is None else {"payload": payload}
     if metadata.get("@class") in (_JAVA_MAP, "java.util.HashMap", "java.util.TreeMap"):
         del metadata["@class"]
-    status = "STOPPED" if entry.get("enabled") is False else "ALIVE"
-    return Instance(host, port, endpoints, metadata, None, status, name, "curator")
+    return Instance(host, port, endpoints, metadata, name=name, format="curator")
 
 
 def _write_curator(instance: Instance, service: str, now_ms: int) -> dict[str, Any]:
@@ -142,8 +172,48 @@ def _write_curator(instance: Instance, service: str, now_ms: int) -> dict[str, A
     return entry if instance.is_alive else {**entry, "enabled": False}  # Old readers refuse this field.
 
 
+def _write_spring(instance: Instance, service: str, now_ms: int) -> dict[str, Any]:
+    """Curator's entry with Spring Cloud's payload. Spring looks at its own status, and not at `enabled`."""
+    given = instance.metadata
+    metadata = dict(given["metadata"] if given.get("@class") == _SPRING_CLASS and "metadata" in given else given)
+    if not all(isinstance(value, str) for value in metadata.values()):
+        raise ValueError("Spring's metadata has only str values")
+    metadata["instance_status"] = "UP" if instance.is_alive else "OUT_OF_SERVICE"
+    payload = {"@class": _SPRING_CLASS, "id": instance.name, "name": service, "metadata": metadata}
+    entry = _write_curator(replace(instance, metadata=payload, status="ALIVE"), service, now_ms)
+    return entry | {"uriSpec": {"parts": [{"value": part, "variable": part.isalpha()} for part in _SPRING_URI]}}
+
+
+def _read_druid(name: str, entry: dict[str, Any]) -> Instance:
+    node = _object(entry["druidNode"], "druidNode")
+    port = None if node.get("enablePlaintextPort") is False else node.get("plaintextPort", node.get("port"))
+    ssl_port = None if node.get("enableTlsPort") is False else node.get("tlsPort")
+    (host, port), endpoints = _plain_and_ssl(node.get("host"), port, ssl_port)
+    return Instance(host, port, endpoints, entry, name=name, format="druid")
+
+
+def _read_kafka(name: str, entry: dict[str, Any]) -> Instance:
+    """A broker without a listener for plain text has no host and port of its own."""
+    urls = entry["endpoints"] if isinstance(entry["endpoints"], list) else []
+    endpoints = {str(url).partition("://")[0]: _url_endpoint(url, f"the endpoint {url!r:.60}") for url in urls}
+    if endpoints and entry.get("port") in _UNUSED_PORTS:
+        host, port = next(iter(endpoints.values()))
+    else:
+        host, port = _found_endpoint(entry.get("host"), entry.get("port"), "the instance")
+    return Instance(host, port, endpoints, entry, name=name, format="kafka")
+
+
+def _read_dubbo(name: str, url: str) -> Instance:
+    """The znode's name is the provider's URL."""
+    host, port = _url_endpoint(url, "the URL in its name")
+    metadata = dict(parse_qsl(url.partition("?")[2]))
+    return Instance(
+        host, port, {}, metadata, status=_status_of("dubbo", metadata) or "ALIVE", name=name, format="dubbo"
+    )
+
+
 def _read_nerve(name: str, entry: dict[str, Any]) -> Instance:
-    host, port = endpoint_of(entry["host"], entry["port"], "the instance")
+    host, port = _found_endpoint(entry["host"], entry["port"], "the instance")
     return Instance(host, port, {}, _object(entry.get("labels"), "labels"), name=name, format="nerve")
 
 
@@ -155,31 +225,66 @@ def _write_nerve(instance: Instance, service: str, now_ms: int) -> dict[str, Any
 
 
 class Format(NamedTuple):
-    """`keys` tell its entries from others. `prefix` starts a sequential znode's name; None names it by a UUID."""
+    """One that can be announced. `prefix` starts a sequential znode's name; None names it by a UUID."""
 
-    keys: frozenset[str]
     prefix: str | None
-    read: Callable[[str, dict[str, Any]], Instance]
     write: Callable[[Instance, str, int], dict[str, Any]]
 
 
 FORMATS: Final = {
-    "serverset": Format(frozenset({"serviceEndpoint"}), "member_", _read_serverset, _write_serverset),
-    "curator": Format(frozenset({"name", "id", "address"}), None, _read_curator, _write_curator),
-    "nerve": Format(frozenset({"host", "port"}), "instance_", _read_nerve, _write_nerve),
+    "serverset": Format("member_", _write_serverset),
+    "curator": Format(None, _write_curator),
+    "nerve": Format("instance_", _write_nerve),
+    "spring": Format(None, _write_spring),
 }
 
+READERS: Final[tuple[tuple[set[str], Callable[[str, dict[str, Any]], Instance], bool], ...]] = (
+    ({"serviceEndpoint"}, _read_serverset, True),
+    ({"name", "id", "address"}, _read_curator, True),
+    ({"druidNode"}, _read_druid, True),
+    ({"endpoints", "jmx_port"}, _read_kafka, True),
+    ({"host", "port"}, _read_nerve, False),
+    ({"address", "port"}, _read_curator, False),
+    ({"address", "sslPort"}, _read_curator, False),
+)
+"""The first row whose keys an entry has reads it. The last column says whether only instances have these keys."""
 
-def read_instance(name: str, data: bytes | None) -> Instance:
-    """The instance in the znode `name`, in any of the formats. Raises ValueError, which says why it is none."""
+_STATUSES: Final[tuple[tuple[str, tuple[str, ...], Callable[[str], str | None]], ...]] = (
+    ("curator", ("enabled",), {"FALSE": "STOPPED"}.get),
+    ("curator", ("payload", "metadata", "instance_status"), lambda text: None if text == "UP" else text),  # Spring
+    ("nerve", ("available",), {"FALSE": "STOPPED"}.get),  # go-nerve
+    ("dubbo", ("enabled",), {"FALSE": "STOPPED"}.get),
+    ("dubbo", ("disabled",), {"TRUE": "STOPPED"}.get),
+)
+"""A format, the keys that lead to a value, and the status that this value means when it is put in capitals."""
+
+
+def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
+    for each, keys, meaning in _STATUSES:
+        value: object = entry
+        for key in keys:
+            value = value.get(key) if isinstance(value, Mapping) else None
+        if each == format and isinstance(value, str | bool) and (status := meaning(str(value).strip().upper())):
+            return status
+    return None
+
+
+def read_instance(name: str, data: bytes | None, *, is_expected: bool = True) -> Instance:
+    """The instance in the znode `name`, in any of the formats. Raises ValueError, which says why it is none.
+
+    Many a setting has a host and a port, too. That counts only where an instance `is_expected`.
+    """
     try:
         entry = json.loads(data or b"")
     except (ValueError, RecursionError):
+        if is_expected and "://" in (url := unquote(name)):
+            return _read_dubbo(name, url)
         raise ValueError("its data is not JSON") from None
-    for each in FORMATS.values():
-        if isinstance(entry, dict) and each.keys <= entry.keys():
-            return each.read(name, entry)
-    raise ValueError(f"its JSON is in none of the formats {', '.join(FORMATS)}")
+    for keys, read, is_sure in READERS:
+        if isinstance(entry, dict) and keys <= entry.keys() and (is_sure or is_expected):
+            instance = read(name, entry)
+            return replace(instance, status=_status_of(instance.format, entry) or instance.status)
+    raise ValueError("its JSON is in none of the formats that the manual's page `sharing` lists")
 
 
 def write_instance(instance: Instance, service: str, now_ms: int) -> bytes:

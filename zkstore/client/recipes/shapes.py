@@ -302,10 +302,9 @@ def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]
         if znode is None or not znode[0] or len(znode[0]) > DATA_BYTES_MAX:
             continue
         try:
-            instance = read_instance(path.rpartition("/")[2], znode[0])
+            instance = read_instance(path.rpartition("/")[2], znode[0], is_expected=_is_ephemeral(znode[1]))
         except ValueError:
             continue
-        if instance.format != "nerve" or _is_ephemeral(znode[1]):  # Many a setting has a host and a port, too.
-            state = instance.status[:_NAME_BYTES_MAX].lower()
-            found.append(Participant(path, state, "", str(instance.address), znode[1], instance))
+        state = instance.status[:_NAME_BYTES_MAX].lower()
+        found.append(Participant(path, state, "", str(instance.address), znode[1], instance))
     return found
