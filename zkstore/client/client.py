@@ -154,6 +154,10 @@ class Client(Operations):
         return self._session.server
 
     @property
+    def _is_worth_waiting(self) -> bool:
+        return self._session.is_worth_waiting
+
+    @property
     def failure(self) -> str:
         """Why each server has failed since the last connection, or else why that ended; for people."""
         return self._session.failure
@@ -373,7 +377,7 @@ class Client(Operations):
         timeout_ms: float | None = None,
         acl: Sequence[Acl] | None = None,
     ) -> Announcement:
-        """Announce an instance of the service at `path`, in the format `serverset`, `curator` or `nerve`.
+        """Announce an instance of the service at `path`, in the format `serverset`, `curator`, `spring` or `nerve`.
 
             async with client.announce("/services/api", "10.0.0.7", 8080, endpoints={"admin": 9990}):
                 await serve()
@@ -392,7 +396,8 @@ class Client(Operations):
             async with client.discover("/services/api") as api:
                 print([str(instance.address) for instance in api.instances])
 
-        It reads all formats that `announce` writes. `LiveService` explains the rest.
+        It reads all formats that `announce` writes, and those of Druid, Kafka and Dubbo.
+        `LiveService` explains the rest.
         """
         from zkstore.client.recipes.groups import LiveService
 

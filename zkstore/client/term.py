@@ -71,7 +71,7 @@ class Term:
     @property
     def _is_closed(self) -> bool:
         """Whether the program has closed the client, so that what ends with it is no cause for a warning."""
-        return self._session._is_closing
+        return self._session.is_closed
 
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback` in the loop when the term ends, or now if it has. Returns a function that undoes this."""

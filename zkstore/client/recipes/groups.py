@@ -6,11 +6,12 @@ import logging
 import time
 import uuid
 from abc import abstractmethod
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
 from dataclasses import replace
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
 
+from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.recipes.mirror_copy import ChangeKind, Znode, parent_of
 from zkstore.client.recipes.protected import RecipeClient
@@ -24,7 +25,7 @@ from zkstore.client.recipes.service_formats import (
     write_instance,
 )
 from zkstore.errors import ClientError, ConfigError
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import Acl
 
 if TYPE_CHECKING:
     from zkstore.client.recipes.mirror import Changes, Mirror
@@ -32,8 +33,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _STATUSES: Final = ("STARTING", "ALIVE", "WARNING", "STOPPING", "STOPPED", "DEAD")
+_NO_CLASS: Final = (
+    "the metadata for %s is announced as a Java Map, and Curator's readers that expect another class fail for the whole"
+    " service; name their class under the key '@class' (java.util.LinkedHashMap for a Map), or use format='spring'"
+)
 
-_log = logging.getLogger("zkstore.client")
+_log = logging.getLogger("zkstore.client.services")
 
 
 class MemberChange(NamedTuple, Generic[T]):
@@ -77,7 +82,7 @@ class Members(Mapping[str, T]):
         return name, self._read(name, znode)
 
     def _opened(self) -> Mirror:
-        if self._mirror.zxid < 0:
+        if not self._mirror._is_entered:
             raise RuntimeError(f"{self!r} is not open; use it inside its `async with` block")
         return self._mirror
 
@@ -214,7 +219,7 @@ class Group(Members[bytes]):
         *,
         name: str | None = None,
         timeout_ms: float | None = None,
-        acl: tuple[Acl, ...] = OPEN_ACL,
+        acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Registration:
         """Be a member within an `async with` block; see `Registration`. The group need not be open for that.
@@ -226,6 +231,7 @@ class Group(Members[bytes]):
                 await member.update(b"busy")
         """
         path = child_of(self.path, "member_" if name is None else _checked_name(name))
+        acl = arguments.acl_of(acl, self._client.acl)
         return _Membership(
             self._client, path, data, sequential=name is None, timeout_ms=timeout_ms, acl=acl, cleanup=cleanup
         )
@@ -240,8 +246,8 @@ def _checked_name(name: str) -> str:
 class LiveService(Members[Instance]):
     """The instances of a service, by the names of their znodes, kept up to date. `Client.discover` makes it.
 
-    It reads serversets, Curator's and Nerve's entries, also mixed. It skips any other child with a warning in the log
-    `zkstore.client`. With `alive_only` it leaves out instances whose status is not ALIVE.
+    It reads serversets and the entries of Curator, Spring Cloud, Nerve, Druid, Kafka and Dubbo, also mixed. It skips
+    any other child with a warning. With `alive_only` it leaves out instances whose status is not ALIVE.
 
     Example:
         async with client.discover("/services/api") as api:
@@ -252,7 +258,7 @@ class LiveService(Members[Instance]):
     def __init__(self, mirror: Mirror, *, alive_only: bool = True) -> None:
         super().__init__(mirror)
         self._alive_only = alive_only
-        self._versions: dict[tuple[str, int], Instance | None] = {}  # so that each is parsed, and warned of, once
+        self._versions: dict[tuple[str, bytes | None], Instance | None] = {}  # Each is parsed, and warned of, once.
 
     @property
     def instances(self) -> list[Instance]:
@@ -260,10 +266,10 @@ class LiveService(Members[Instance]):
         return list(self.values())
 
     def _read(self, name: str, znode: Znode) -> Instance | None:
-        key = name, znode.stat.mzxid
+        key = name, znode.data  # A zxid may come again if the servers' data is wiped.
         if key not in self._versions:
             if len(self._versions) > 2 * len(self._mirror):
-                present = {(path.rpartition("/")[2], each.stat.mzxid) for path, each in self._mirror.items()}
+                present = {(path.rpartition("/")[2], each.data) for path, each in self._mirror.items()}
                 self._versions = {each: value for each, value in self._versions.items() if each in present}
             try:
                 self._versions[key] = read_instance(name, znode.data)
@@ -294,7 +300,8 @@ class Announcement:
 
     It is kept as a `Registration` is. The format `serverset` is for Finagle and Prometheus' `serverset_sd_configs`.
     `curator` is for Curator's x-discovery, whose base path and service name together are `path`; there `name` is the
-    instance's id, a UUID by default. `nerve` is for Synapse and Prometheus' `nerve_sd_configs`.
+    instance's id, a UUID by default. `spring` is the same with the payload of Spring Cloud Zookeeper.
+    `nerve` is for Synapse and Prometheus' `nerve_sd_configs`.
 
     Example:
         async with client.announce("/services/api", "10.0.0.7", 8080, endpoints={"admin": 9990}) as announcement:
@@ -324,7 +331,7 @@ class Announcement:
         if prefix is not None and name is not None:
             raise ConfigError(f"the format {format} numbers its instances, so it takes no name")
         name = prefix or (str(uuid.uuid4()) if name is None else _checked_name(name))
-        self._service = path
+        self._service, self._format = path, format
         self._since_ms = time.time_ns() // 1_000_000
         data = self._data_of(Instance(host, port, shard=shard, name=name, format=format), endpoints, metadata, None)
         self._entry = _ServiceEntry(
@@ -379,12 +386,13 @@ class Announcement:
                     raise ValueError(f"{what} must be a dict whose keys are str, not {given!r:.60}")
             if status is not None and status not in _STATUSES:
                 raise ValueError(f"status must be one of {', '.join(_STATUSES)}, not {status!r}")
+            if metadata and self._format == "curator" and "@class" not in metadata:
+                _log.warning(_NO_CLASS, self._service)
             if endpoints is not None:
                 named = {name: _endpoint(name, given, instance.host) for name, given in endpoints.items()}
                 instance = replace(instance, endpoints=named)
-            instance = replace(
-                instance, metadata=instance.metadata if metadata is None else metadata, status=status or instance.status
-            )
+            metadata, status = instance.metadata if metadata is None else metadata, status or instance.status
+            instance = replace(instance, metadata=metadata, status=status, format=self._format)
             return write_instance(instance, self._service.rpartition("/")[2], self._since_ms)
         except ValueError as error:
             raise ConfigError(f"cannot announce at {self._service}: {error}") from None

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import logging
 import weakref
 from collections import deque
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
@@ -23,16 +24,20 @@ from zkstore.errors import (
     ClientError,
     ConnectionLossError,
     MirrorOverflowError,
+    RequestError,
     SessionExpiredError,
     SessionLostError,
     SessionMovedError,
+    SystemFailureError,
     ThrottledOpError,
 )
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import PathRequest
 
 if TYPE_CHECKING:
+    from zkstore.client.recipes.protected import RecipeClient
     from zkstore.client.session.session import Session
+    from zkstore.client.term import Term
 
 HOLD_BYTES = 4 << 20
 """While a reader has more than this unread, the mirror asks its server for nothing new."""
@@ -41,15 +46,22 @@ UNREAD_BYTES_MAX = 64 << 20
 _CHANGE_BYTES: Final = 400  # what Python needs for one, without its data
 _YIELD_EVERY: Final = 256
 _PAUSE_S: Final = 0.05
-_PASSING: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError, ThrottledOpError)
+_PASSING: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError)
+_OVERLOADED: Final = (SystemFailureError, ThrottledOpError)
+_PAUSE_S_MAX: Final = 5.0
+
+_log = logging.getLogger("zkstore.client.mirror")
 
 
 class Mirror(Mapping[str, Znode]):
     """The znodes at and below one path, by their full paths, in memory and kept up to date.
 
-    Between two `await`s the mapping is the subtree as of one moment, `zxid`, and it never goes back. It outlives
-    connections and sessions, and its path need not exist. It leaves out znodes that you may not read, and all below
-    them. Entering waits for the first copy, and raises NoAuthError if you may not read the path itself.
+    Between two `await`s the mapping is the subtree as of one moment, `zxid`, and it goes back only if the
+    servers' data is wiped or restored. It outlives connections and sessions, and its path need not exist. It leaves out
+    znodes that you may not read, and all below them.
+
+    Entering waits for the first copy, and raises NoAuthError if you may not read the path itself. A client with
+    `wait=False` does not wait for a server that is away: the mirror is then empty and `is_behind` until one answers.
 
     The counts in `/zookeeper/quota` change without a txn, so a mirror does not follow them.
 
@@ -63,7 +75,9 @@ class Mirror(Mapping[str, Znode]):
                 print(change.kind, change.path)
     """
 
-    def __init__(self, client: mirror_sources.MirrorClient, session: Session, chroot: Chroot, path: str) -> None:
+    _noun = "mirror"
+
+    def __init__(self, client: RecipeClient, session: Session, chroot: Chroot, path: str) -> None:
         self.path = path
         self._client = client
         self._session = session
@@ -74,25 +88,32 @@ class Mirror(Mapping[str, Znode]):
         self._moved = mirror_sources.Bell()
         self._syncs = self._change_count = 0
         self._scope: anyio.CancelScope | None = None
-        self._is_used = self._is_closed = False
+        self._is_used = self._is_entered = self._is_closed = False
+        self._term: Term | None = None  # in which the copy last moved on
+        self._trouble = ""  # what was logged, until the mirror has caught up
         self._failure: Exception | None = None
 
     def __repr__(self) -> str:
-        return f"<mirror of {self.path}: {len(self)} znodes as of {self.zxid:#x}>"
+        return f"<mirror of {self.path}: {len(self._znodes)} znodes as of {self.zxid:#x}>"
 
     # --- the mapping ------------------------------------------------------------------------------
 
+    def _entered(self) -> dict[str, Znode]:
+        if not self._is_entered:
+            raise RuntimeError("this mirror is not open; write `async with client.mirror(path) as mirror:`")
+        return self._znodes
+
     def __getitem__(self, path: str) -> Znode:
-        return self._znodes[path]
+        return self._entered()[path]
 
     def __contains__(self, path: object) -> bool:
-        return path in self._znodes
+        return path in self._entered()
 
     def __len__(self) -> int:
-        return len(self._znodes)
+        return len(self._entered())
 
     def __iter__(self) -> Iterator[str]:
-        return iter(list(self._znodes))
+        return iter(list(self._entered()))
 
     def snapshot(self) -> dict[str, Znode]:
         """The znodes of this moment, parents first. `keys`, `values` and `items` are of a snapshot, too.
@@ -101,7 +122,7 @@ class Mirror(Mapping[str, Znode]):
             for path, znode in mirror.snapshot().items():
                 await publish(path, znode.data)  # The mirror may move on meanwhile.
         """
-        return self._znodes.copy()
+        return self._entered().copy()
 
     def keys(self) -> KeysView[str]:
         return self.snapshot().keys()
@@ -114,7 +135,7 @@ class Mirror(Mapping[str, Znode]):
 
     @property
     def zxid(self) -> int:
-        """The moment that the mapping shows; -1 before you have entered it.
+        """The moment that the mapping shows; -1 before the first copy.
 
         Example:
             has_my_write = mirror.zxid >= stat.mzxid
@@ -170,8 +191,6 @@ class Mirror(Mapping[str, Znode]):
                 if change.kind is ChangeKind.DELETED:
                     pool.remove(change.path)
         """
-        if self.zxid < 0:
-            raise RuntimeError("this mirror is not open; write `async with client.mirror(path) as mirror:`")
         reader = Changes(self)
         self._readers.add(reader)
         return reader
@@ -184,27 +203,36 @@ class Mirror(Mapping[str, Znode]):
             await config.sync()
             assert config["/config/limit"].data == b"5"
         """
-        if self.zxid < 0:
-            raise RuntimeError("this mirror is not open; write `async with client.mirror(path) as mirror:`")
+        self._entered()
         session, body, zxids = self._session, PathRequest(b"/").encode(), []
         while True:
             self._check_open()
-            await self._client.term()
-            with suppress(*_PASSING):
+            term = await self._client.term(is_patient=False)
+            with suppress(*_PASSING, ThrottledOpError):
                 reply = await session.request(Opcode.SYNC, body, lambda _: zxids.append(session.last_zxid))
                 mirror_sources.check(reply, self.path)
-                break
+                if await self._reach(term, zxids[-1]):
+                    return
             await anyio.sleep(_PAUSE_S)
-        zxid = zxids[-1]
+
+    async def _reach(self, term: Term, zxid: int) -> bool:
+        """Wait for a zxid that `term` has seen. False if that ends first, since the next may meet other data."""
+        undo = term.on_end(self._moved.ring)
         self._syncs += 1
         try:
-            self._link.want(zxid)
-            await self._reach(zxid)
+            self._link.want(term, zxid)
+            while not term.is_over:
+                if self._term is term and self.zxid >= zxid:
+                    return True
+                self._check_open()
+                await self._moved.wait()
+            return False
         finally:
             self._syncs -= 1
+            undo()
 
-    async def _reach(self, zxid: int) -> None:
-        while self.zxid < zxid:
+    async def _first_copy(self) -> None:
+        while self.zxid < 0:
             self._check_open()
             await self._moved.wait()
 
@@ -212,7 +240,7 @@ class Mirror(Mapping[str, Znode]):
         if self._failure is not None:
             raise self._failure
         if self._is_closed:
-            raise ClientError(f"the mirror of {self.path} is closed")
+            raise ClientError(f"the {self._noun} of {self.path} is closed")
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -220,13 +248,15 @@ class Mirror(Mapping[str, Znode]):
         if self._is_used:
             raise RuntimeError("this mirror was used before; call client.mirror() again")
         self._is_used = True
-        await self._client.term()
+        await mirror_sources.while_worth_waiting(self._client, self._client.term)
         self._client.in_background(self._run)
         try:
-            await self._reach(0)
+            if not await mirror_sources.while_worth_waiting(self._client, self._first_copy) and self.zxid < 0:
+                self._warn("no server has answered yet")
         except BaseException:
             self._close()
             raise
+        self._is_entered = True
         return self
 
     async def __aexit__(
@@ -241,27 +271,60 @@ class Mirror(Mapping[str, Znode]):
         if self._scope is not None:
             self._scope.cancel()
 
+    @property
+    def _is_in_use(self) -> bool:
+        return self._is_entered and not self._is_closed and not self._session.is_closed
+
     async def _run(self) -> None:
         try:
             with anyio.CancelScope() as self._scope:
                 while not self._is_closed:
-                    await self._client.term()  # It raises once the client has ended for good.
-                    with suppress(*_PASSING):
-                        await self._link.follow(self._client)
-                    await anyio.sleep(_PAUSE_S)
+                    await self._follow(await self._client.term())  # It raises once the client has ended for good.
         except Exception as error:  # noqa: BLE001
             self._failure = error  # Those who wait for the mirror raise it.
         finally:
             if not self._is_closed and self._failure is None:
-                self._failure = SessionLostError("the client is closed")
+                how = "is closed" if self._session.is_closed else f"has ended ({self._session.state.value})"
+                self._failure = SessionLostError(f"the client {how}")
+            if self._is_in_use:
+                _log.warning("the %s of %s gets no more changes: %s", self._noun, self.path, self._failure)
             self._close()
 
+    async def _follow(self, term: Term) -> None:
+        """Keep the copy up to date within one session, on one connection after the other."""
+        pause_s = _PAUSE_S
+        while not self._is_closed and not term.is_over:
+            try:
+                with suppress(*_PASSING):
+                    await self._link.follow(self._client, term)
+                pause_s = _PAUSE_S
+            except RequestError as error:
+                if not self._is_entered and not isinstance(error, _OVERLOADED):
+                    raise
+                pause_s = min(2 * pause_s, _PAUSE_S_MAX) if self._trouble else _PAUSE_S
+                self._warn(f"the server refuses it ({error})")
+            await anyio.sleep(pause_s)
+        if self._is_in_use:
+            self._warn("its session was lost")
+
+    def _warn(self, trouble: str) -> None:
+        if trouble != self._trouble:
+            self._trouble = trouble
+            _log.warning("the %s of %s is behind, and keeps trying: %s", self._noun, self.path, trouble)
+
     def _publish(self, changes: list[Change]) -> None:
+        if self._term is None:  # Only a mirror that was entered without a server has readers before its first copy.
+            self._change_count += 1
+            changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
+        self._term = self._link.term
         self._change_count += len(changes)
         if changes and self._readers:
             size = sum([len(change[2][0] or b"") for change in with_ends(changes)]) + _CHANGE_BYTES * len(changes)
             for reader in self._readers:
                 reader._add(changes, size)
+        if self._trouble and self._link.is_current:
+            self._trouble = ""
+            _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
         self._moved.ring()
 
     def _is_held(self) -> bool:

@@ -40,8 +40,8 @@ class Change(NamedTuple):
 
     Attributes:
         znode: the znode after the change; for DELETED, its last version.
-        zxid: of the txn. It never goes back, and the changes of a multi share it. Where `is_exact` is false or
-            `is_initial` is true, it is the moment at which the mirror looked.
+        zxid: of the txn; the changes of a multi share it. It goes back only if the servers' data does. Where `is_exact`
+            is false or `is_initial` is true, it is the moment at which the mirror looked.
         is_initial: the znode was already there when you called `changes()`.
         is_exact: false if the mirror found the change by comparing. Then other versions or znodes may have come and
             gone unseen.

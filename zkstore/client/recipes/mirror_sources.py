@@ -6,18 +6,20 @@ connection, so that none reaches a server that would hang up on it.
 
 from __future__ import annotations
 
+import logging
 import struct
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 import msgpack
 
 from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.mirror_copy import Change, Copy, Znode, parent_of
+from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.client.transaction import error_for
 from zkstore.client.watch_table import PathWatch, WatchEvent
@@ -25,6 +27,7 @@ from zkstore.errors import (
     AuthFailedError,
     BadArgumentsError,
     ClientError,
+    MarshallingError,
     NoAuthError,
     NoNodeError,
     NotReadOnlyError,
@@ -40,23 +43,21 @@ from zkstore.wire.responses import ChildrenResponse, DataResponse
 
 if TYPE_CHECKING:
     from zkstore.client.session.session import Session
+    from zkstore.client.term import Term
 
 _LOOK_S: Final = 0.25
 _READS_AT_ONCE: Final = 250
 _PASSES_MAX: Final = 4
 _DUE_MANY: Final = 100
 _ABSENT: Final = (NoNodeError.code, NoAuthError.code)
+_NO_PERSISTENT_WATCH: Final = (
+    UnimplementedError.code,
+    NoAuthError.code,
+    MarshallingError.code,  # Apache's WatchManagerOptimized
+)
 _numbers: Final = count()
 
-
-class MirrorClient(Protocol):
-    """What a mirror needs of its `Client`."""
-
-    async def term(self) -> object:
-        """Wait for a live session."""
-
-    def in_background(self, function: Callable[[], Awaitable[object]], /) -> None:
-        """Run it until it is done or the client closes."""
+_log = logging.getLogger("zkstore.client.mirror")
 
 
 class Bell:
@@ -78,6 +79,15 @@ class Bell:
         await self._event.wait()
 
 
+async def while_worth_waiting(client: RecipeClient, wait: Callable[[], Awaitable[object]]) -> bool:
+    """Wait for what needs a server. False if that is away and the client has `wait=False`. It may cancel `wait`."""
+    while client._is_worth_waiting:
+        with anyio.move_on_after(_LOOK_S):
+            await wait()
+            return True
+    return False
+
+
 def check(reply: Reply, path: str) -> None:
     """Raise the error that an answer has, if any."""
     if reply.code:
@@ -89,7 +99,7 @@ class Link:
 
     Attributes:
         bell: wakes the source.
-        wanted_zxid: somebody waits for the copy to get there.
+        term: the session in which the copy is being followed. Only within one do zxids surely mean the same.
     """
 
     def __init__(
@@ -107,14 +117,21 @@ class Link:
         self.is_held = is_held
         self.top = chroot.to_server(copy.top)
         self.bell = Bell()
-        self.wanted_zxid = -1
+        self.term: Term | None = None
+        self._wanted: tuple[Term | None, int] = None, -1
         self.is_current = False
         self.is_of_one_moment = True
         self._source: _Source | None = None
 
-    def want(self, zxid: int) -> None:
-        """Have the copy move on to `zxid`, even if nothing in it changes."""
-        self.wanted_zxid = max(self.wanted_zxid, zxid)
+    @property
+    def wanted_zxid(self) -> int:
+        """Somebody waits for the copy to get there."""
+        return self._wanted[1] if self._wanted[0] is self.term else -1
+
+    def want(self, term: Term, zxid: int) -> None:
+        """Have the copy move on to a zxid that `term` has seen, even if nothing in it changes."""
+        if not term.is_over:
+            self._wanted = term, (max(self._wanted[1], zxid) if self._wanted[0] is term else zxid)
         self.bell.ring()
 
     def close(self) -> None:
@@ -122,15 +139,16 @@ class Link:
         if self._source is not None:
             self._source.lose()
 
-    async def follow(self, host: MirrorClient) -> None:
+    async def follow(self, host: RecipeClient, term: Term) -> None:
         """Keep the copy up to date until the connection is lost, or the source has to start again."""
         session, connections = self.session, []
         probe = PathWatchRequest(wire.PROBE, False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
         if reply.code not in (0, BadArgumentsError.code, *_ABSENT):
             check(reply, self.copy.top)
-        if session.connections != connections[0] or not session.state.is_connected:
+        if session.connections != connections[0] or not session.state.is_connected or term.is_over:
             return
+        self.term = term
         source = self._source = (_Watching if reply.code else _Stream)(self, connections[0])
         session.followers[source.number] = source
         try:
@@ -186,10 +204,14 @@ class _Source:
             body = PathRequest(b"/").encode()
             check(await self._ask(Opcode.SYNC, body, lambda _: zxids.append(self._session.last_zxid)), copy.top)
             if zxids[0] < copy.zxid:
-                raise ClientError(
-                    f"the mirror of {copy.top} is as of {copy.zxid:#x}, and the ensemble only has {zxids[0]:#x}: it was"
-                    " set up anew or has lost data. Open a new mirror"
+                _log.warning(
+                    "the copy of %s is as of zxid %#x, and the servers only have %#x: their data was wiped or restored;"
+                    " going on with what they have now",
+                    copy.top,
+                    copy.zxid,
+                    zxids[0],
                 )
+                copy.zxid, copy.ticket, copy.is_exact = 0, b"", False
 
     async def _rest(self, *, is_held: bool) -> None:
         """Wait for something to do. A reader that is dropped says nothing, so a held mirror looks now and then."""
@@ -328,7 +350,7 @@ class _Watching(_Source):
         body = AddWatchRequest(top, AddWatchMode.PERSISTENT_RECURSIVE).encode()
         reply = await self._ask(Opcode.ADD_WATCH, body, partial(self._note, PathWatch.PERSISTENT_RECURSIVE, top))
         self._is_persistent = self.needs_undoing = not reply.code
-        if reply.code not in (0, UnimplementedError.code, NoAuthError.code):
+        if reply.code not in (0, *_NO_PERSISTENT_WATCH):
             check(reply, self._copy.top)
 
     async def _undo(self) -> None:

@@ -25,7 +25,7 @@ from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.mirror_copy import parent_of
-from zkstore.client.recipes.mirror_sources import Bell
+from zkstore.client.recipes.mirror_sources import Bell, while_worth_waiting
 from zkstore.client.recipes.protected import Lookout, RecipeClient, children_or_none, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.errors import (
@@ -54,7 +54,7 @@ _WRITES_MAX: Final = 5  # of the same longer data in a row, before the task conc
 _LEAVE_S_MAX: Final = 2.0
 _AFTER_REFUSAL_S: Final = 1.0
 
-_log = logging.getLogger("zkstore.client")
+_log = logging.getLogger("zkstore.client.registration")
 
 _creating: weakref.WeakValueDictionary[tuple[Term, str], anyio.Lock] = weakref.WeakValueDictionary()
 """A session has one create under way for each path, so that a search can tell whose znode it has found."""
@@ -85,7 +85,7 @@ class Registration:
     Entering returns when the znode exists. While another session holds the name, entering waits, as it must after a
     crash of your own process. After `timeout_ms` it raises NodeExistsError, or ConnectionLossError if no server has
     answered; 0 tries once. Nothing interrupts your block later: it logs a name that was taken meanwhile or a refusal,
-    and keeps trying.
+    and keeps trying. Without `timeout_ms`, a client with `wait=False` does not wait for a server that is away.
 
     The protocol cannot make a write depend on a znode's owner. If somebody deletes your znode and another process takes
     the name between this client's look and its write, that write hits the other's znode. A registration mends that.
@@ -131,8 +131,9 @@ class Registration:
         self._rival = 0  # the session that has the name
         self._refusal: ZkStoreError | None = None
         self._failure: Exception | None = None
-        self._is_used = self._is_wanted = self._is_running = False
+        self._is_used = self._is_entered = self._is_wanted = self._is_running = False
         self._is_due = True
+        self._is_missed = False  # The log has said that the znode is not there.
         self._woken, self._moved = Bell(), Bell()
 
     def __repr__(self) -> str:
@@ -191,26 +192,40 @@ class Registration:
         except BaseException:
             await self._withdraw()
             raise
+        self._is_entered = True
         return self
 
     async def _enter(self) -> None:
-        tries_once = self._timeout_ms == 0
+        if self._timeout_ms is None:
+            await while_worth_waiting(self._client, self._client.term)
+            self._start()
+            if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:
+                self._miss("no server has answered yet")
+            return
         # One try needs an answer, and without a server it ends when a session would.
-        limit_ms = self._client.timeout_ms if tries_once else self._timeout_ms
-        with anyio.move_on_after(math.inf if limit_ms is None else limit_ms / 1000):
+        limit_ms = self._timeout_ms or self._client.timeout_ms
+        with anyio.move_on_after(limit_ms / 1000):
             await self._client.term()
-            self._is_wanted = self._is_running = True
-            self._client.in_background(self._run)
-            while not (tries_once and self._rival):
-                await self._moved.wait()
-                self._check_open()
-                if self.is_registered:
-                    return
-                if self._refusal is not None:
-                    raise self._refusal
+            self._start()
+            await self._until_decided()
+        if self.is_registered:
+            return
         if self._rival:
             raise self._taken()
         raise ConnectionLossError(f"no server answered within {limit_ms:.0f} ms, so {self._asked} is not registered")
+
+    def _start(self) -> None:
+        self._is_wanted = self._is_running = True
+        self._client.in_background(self._run)
+
+    async def _until_decided(self) -> None:
+        while not (self._timeout_ms == 0 and self._rival):
+            self._check_open()
+            if self.is_registered and self._written is not None:
+                return
+            if self._refusal is not None:
+                raise self._refusal
+            await self._moved.wait()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -231,6 +246,11 @@ class Registration:
         error.add_note(f"{holder}; register another name")
         return error
 
+    def _miss(self, reason: str) -> None:
+        if self._is_wanted and not self._is_missed:
+            self._is_missed = True
+            _log.warning("%s is not registered: %s", self._path, reason)
+
     def _wake(self) -> None:
         self._is_due = True
         self._woken.ring()
@@ -248,10 +268,12 @@ class Registration:
                         await self._leave(term)
                 finally:
                     undo()
+                    if self._term is not None and term.is_over and not term._is_closed:
+                        self._miss("its session was lost")
                     self._term = self._lookout = None
         except Exception as error:  # noqa: BLE001 - the user's task raises it
             self._failure = error
-            if self._written is not None and not isinstance(error, SessionLostError):
+            if self._is_entered and not isinstance(error, SessionLostError):
                 _log.warning("%s is no longer kept, and may stay until its session ends: %s", self._path, error)
         finally:
             if self._is_wanted and self._failure is None:
@@ -271,7 +293,7 @@ class Registration:
                     continue
                 self._refusal = None
             except RequestError as error:
-                if self._written is not None and str(error) != str(self._refusal):
+                if self._is_entered and str(error) != str(self._refusal):
                     _log.warning("cannot keep %s, and will try again: %s", self._path, error)
                 self._refusal, pause_s = error, _AFTER_REFUSAL_S
             self._moved.ring()
@@ -286,6 +308,8 @@ class Registration:
         data, rival, self._rival = self._data, self._rival, 0
         if not self._is_wanted:
             return True
+        if self._term is not None and (found is None or not self._is_own(found[1])):
+            self._miss("its znode was deleted")
         if found is None or (self._is_sequential and not self._is_own(found[1])):
             self._term, self._owner = None, 0
             await self._create(term, data)
@@ -302,6 +326,9 @@ class Registration:
         if self._owner != term.session_id:
             return True
         self._term = term
+        if self._is_missed:
+            self._is_missed = False
+            _log.info("%s is registered now", self._path)
         if held == data:
             self._written, self._writes = data, 0
             return True

@@ -37,6 +37,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.stat import wrap32
 
 if TYPE_CHECKING:
+    from zkstore.client.operations import Operations
     from zkstore.client.session.session import Session
 
 T = TypeVar("T")
@@ -60,11 +61,14 @@ class _Basis(NamedTuple):
 
 
 class LiveSetting(Generic[T]):
-    """The value of one znode, kept up to date. It outlives connections and sessions, and never goes back.
+    """The value of one znode, kept up to date. It outlives connections and sessions.
 
     While the znode is missing, the value is the default. A stored value that has the wrong type, or that `validate`
     refuses, is logged and shown in `error`, and the last good value stays. `validate` refuses a value by raising an
     exception or by returning False.
+
+    A client with `wait=False` does not wait for a server that is away: the setting then begins with its default, and
+    `is_behind` until one answers.
 
     Example:
         async with client.setting("/config/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
@@ -108,8 +112,9 @@ class LiveSetting(Generic[T]):
             raise RuntimeError("this setting was used before; call client.setting() again")
         await self._mirror.__aenter__()
         try:
-            with suppress(NotReadOnlyError):  # A restarted program must not begin before the value that it last saw.
-                await self._mirror.sync()
+            if self._mirror.zxid >= 0:  # A restarted program must not begin before the value that it last saw.
+                with suppress(NotReadOnlyError, ConnectionLossError):
+                    await self._mirror.sync()
         except BaseException:
             self._mirror._close()
             raise
@@ -162,12 +167,14 @@ class LiveSetting(Generic[T]):
         await self._mirror.sync()
 
     def _check_entered(self) -> None:
-        if self._mirror.zxid < 0:
+        if not self._mirror._is_entered:
             raise RuntimeError("this setting is not open; write `async with client.setting(...) as setting:`")
 
     def _take(self, znode: Znode | None) -> None:
         self._changes += 1
         data = self._stored(znode)
+        if znode is None:
+            _log.info("%s is gone, so the setting has its default again", self.path)
         try:
             value = self._decode(data)
         except Exception as error:  # noqa: BLE001  # The user's `validate` may raise anything.
@@ -262,7 +269,8 @@ class LiveSetting(Generic[T]):
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
             try:
-                zxid = await self._write(basis.znode, data)
+                term = await self._client.term(is_patient=False)
+                zxid = await self._write(term.client, basis.znode, data)
             except (BadVersionError, NodeExistsError, NoNodeError):
                 if not is_in_doubt:
                     return False
@@ -270,7 +278,9 @@ class LiveSetting(Generic[T]):
                 is_in_doubt = True
                 await anyio.sleep(_PAUSE_S)
             else:
-                await self._mirror.reach(zxid)
+                if not await self._mirror._reach(term, zxid):
+                    with suppress(ConnectionLossError):  # The write is done all the same.
+                        await self._mirror.sync()
                 return True
             now = await self._basis()
             if now.changes != basis.changes:
@@ -280,8 +290,7 @@ class LiveSetting(Generic[T]):
             " check the network, and the server's jute.maxbuffer"
         )
 
-    async def _write(self, old: Znode | None, data: bytes) -> int:
-        ops = (await self._client.term()).client
+    async def _write(self, ops: Operations, old: Znode | None, data: bytes) -> int:
         if old is not None:
             return (await ops.set(self.path, data, version=old.stat.version)).mzxid
         try:
@@ -305,18 +314,19 @@ def _is_overtaken(old: Znode | None, now: Znode | None, data: bytes) -> bool:
 class _TopMirror(Mirror):
     """Hands each version of its top to `take` at once, so that the setting is never behind its mirror."""
 
+    _noun = "setting"
+
     def __init__(
         self, client: RecipeClient, session: Session, chroot: Chroot, path: str, take: Callable[[Znode | None], None]
     ) -> None:
         super().__init__(client, session, chroot, path)
         self._take = take
-        self._is_first = True
 
     def _publish(self, changes: list[Change]) -> None:
         own = [change for change in changes if change.path == self.path]
-        if self._is_first:
-            self._is_first = False
-            self._take(self.get(self.path))
+        if self._term is None:
+            if (znode := self._znodes.get(self.path)) is not None:
+                self._take(znode)
         else:
             for change, following in zip(own, [*own[1:], None], strict=False):
                 if change.kind is not ChangeKind.DELETED:
@@ -324,10 +334,6 @@ class _TopMirror(Mirror):
                 elif following is None or following.zxid != change.zxid:  # A znode that is replaced was never missing.
                     self._take(None)
         super()._publish(changes)
-
-    async def reach(self, zxid: int) -> None:
-        self._link.want(zxid)
-        await self._reach(zxid)
 
 
 class SettingChanges(Generic[T]):

@@ -70,6 +70,8 @@ from zkstore.wire.records import (
 )
 from zkstore.wire.responses import WatcherEvent
 
+FIRST_CONNECTION_S: Final = 1.0
+"""With `wait=False`, a program whose servers are up should still not begin with its defaults."""
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 1.0
 STEADY_S = 1.0
@@ -249,7 +251,7 @@ class Session:
         self._loop = loops.current()
         self._servers = ServerList(self._addresses, self._dial, self._rng, self._loop, self.spawn)
         self._log = OutageLog(self._loop.now)
-        self._pid, self.is_started = os.getpid(), True
+        self._pid, self.is_started, self._opened_s = os.getpid(), True, self._loop.now()
         self.spawn(self._run)
         self.spawn(self._keep_time)
         if self.waits:
@@ -263,6 +265,18 @@ class Session:
     def failure(self) -> str:
         """Why no server could be reached since the last connection, or else why that ended."""
         return (self.is_started and self.server is None and self._servers.troubles()) or self._loss
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the program has closed it, or has ended its loop. What ends with it is no cause for a warning."""
+        return self._is_closing or self.state is SessionState.CLOSED
+
+    @property
+    def is_worth_waiting(self) -> bool:
+        """Whether a recipe that could begin without a server should wait for one, or for the error that comes."""
+        if self.waits or self.state.is_connected or self._ended is not None or not self.is_started:
+            return True
+        return self._loop.now() < self._opened_s + FIRST_CONNECTION_S
 
     @property
     def is_forked(self) -> bool:

@@ -27,6 +27,7 @@ from time import monotonic
 from types import FrameType
 from typing import Any, ClassVar, Concatenate, Final, Generic, NamedTuple, ParamSpec, Self, TypeVar, cast, get_args
 
+from zkstore.client.session.session import FIRST_CONNECTION_S
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock
 from zkstore.client.threads.waiting import Mutex, deadline_in
@@ -37,8 +38,6 @@ A = TypeVar("A")
 T = TypeVar("T")
 P = ParamSpec("P")
 
-_FIRST_CONNECTION_S: Final = 1.0
-"""With `wait=False`, a program still waits so long for its first connection before it goes on with defaults."""
 _LOOK_S: Final = 0.05
 
 
@@ -230,7 +229,7 @@ class OwnBlockTwin(Twin[A]):
     def _wait_while_hopeful(self, block: OpenBlock[Any]) -> None:
         """Wait for a block while the client is connected, or has just begun to connect. Raises what entering raises."""
         client, limit = self._home.client, deadline_in(None)
-        patience_s = client._connect_timeout_ms / 1000 if client._session.waits else _FIRST_CONNECTION_S
+        patience_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
         while not block.settled.is_set:
             now_s = monotonic()
             if limit is not None and now_s >= limit:
