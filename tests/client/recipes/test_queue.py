@@ -180,7 +180,6 @@ def test_a_dead_item_keeps_the_error_of_a_thread_and_is_logged(port: int, caplog
     (record,) = [each for each in caplog.records if each.name == "zkstore.client.queue"]
     assert record.levelno == logging.WARNING
     assert record.message == f"{item.id} of the queue /q is dead after try 2: ValueError: not a number"
-    assert record.exc_info is not None
 
 
 @one_loop

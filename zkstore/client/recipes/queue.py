@@ -426,7 +426,7 @@ class _Taking:
                 delay_ms = queue.retry_delay_ms if item._requeue_ms is None else item._requeue_ms
                 await self._return(found, delay_ms, is_try=False)
             elif queue._is_used_up(item.tries):
-                await search.bury(found, found.stat.version + 1, _text_of(item._failure), item._failure)
+                await search.bury(found, found.stat.version + 1, _text_of(item._failure))
             elif isinstance(item._failure, Exception):
                 delay_ms, text = queue._delay_ms_after(item.tries), _text_of(item._failure)
                 _log.info(

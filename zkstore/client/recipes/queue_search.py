@@ -405,7 +405,7 @@ class Search:
             transaction.delete(child_of(path, name))
         return transaction.delete(path, version=version)
 
-    async def bury(self, found: FreeItem, version: int, error_text: str, error: BaseException | None = None) -> None:
+    async def bury(self, found: FreeItem, version: int, error_text: str) -> None:
         """Move an item to the dead ones."""
         queue, folders, name = self._queue, self._folders, found.name
         while True:
@@ -425,7 +425,5 @@ class Search:
                 if self._sends == 1:  # Another consumer was quicker.
                     return
             tries = version - found.unseen_count
-            _log.warning(
-                "%s of the queue %s is dead after try %d: %s", name, queue.path, tries, error_text, exc_info=error
-            )
+            _log.warning("%s of the queue %s is dead after try %d: %s", name, queue.path, tries, error_text)
             return
