@@ -66,6 +66,17 @@ class AnswerTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
         return f"the answer for {self.path} has {self.size} bytes; a client gets {self.size_max} at most"
 
 
+class RequestTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
+    """A write that was not sent, because the server would close the connection at a request of that size."""
+
+    def __init__(self, path: bytes | str, size: int, size_max: int) -> None:
+        super().__init__(path)
+        self.args = (
+            f"the write to {self.path} takes {size:,} bytes, and the server's limit is {size_max:,}; "
+            "send less, or raise jute.maxbuffer",
+        )
+
+
 class UnimplementedError(RequestError, code=-6, name="Unimplemented"):
     """An opcode or kind of znode that this server does not serve; the connection goes on."""
 

@@ -149,9 +149,9 @@ def _commands(*, are_open: bool) -> Attempt:
 
 
 def _transfers(caller: Caller) -> Iterable[bool]:
-    """500 is for the empty snapshot, and 429 for all but the first; both come after the check of rights."""
+    """400 is for the empty snapshot, and 429 for all but the first; both come after the check of rights."""
     yield _allowed(caller.ask("/commands/snapshot?streaming=false"), 429)
-    yield _allowed(caller.ask("/commands/restore", "POST", ""), 500, 429)
+    yield _allowed(caller.ask("/commands/restore", "POST", ""), 400, 429)
     yield _allowed(caller.post("/commands/shed_connections", {"percentage": 0}))
 
 

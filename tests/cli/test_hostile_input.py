@@ -19,7 +19,7 @@ from zkstore.model.record import stat_of
 from zkstore.testing.servers import Server
 
 HEAD = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n'
-DEEP_JSON = "[" * 100_000 + "]" * 100_000
+DEEP_JSON = "[" * 500_000 + "]" * 500_000
 LONG = "x" * 1_000_000
 DEPTH = 1_500
 
@@ -43,7 +43,7 @@ BAD_FILES = {
     "deep data": (f'{HEAD}{{"path": "/a", "data": {DEEP_JSON}}}', "line 2 .* nested too deeply"),
     "deep with a digest": (f'{HEAD[:-2]}, "digest": "0"}}\n{DEEP_JSON}', "line 2 .* nested too deeply"),
     "endless version": ('{"format": "zkstore tree", "version": Infinity}', "the first line does not say"),
-    "huge epoch": (f'{HEAD[:-2]}, "epochs": [{1 << 70}, 1]}}', "epochs go from 0 to 2,147,483,647"),
+    "huge epoch": (f'{HEAD[:-2]}, "epochs": [{1 << 70}, 1]}}', "an epoch is 1180.* from 0 to 2,147,483,647"),
     "long format": (f'{{"format": "{LONG}"}}', "the format is 'xxx"),
     "long path": (f'{HEAD}{{"path": "{LONG}"}}', "is no path of a znode: it does not begin with a slash"),
     "long path twice": (HEAD + f'{{"path": "/{LONG}"}}\n' * 2, "stands in two lines"),
@@ -54,6 +54,7 @@ BAD_FILES = {
     "long field of a stat": (f'{HEAD}{{"path": "/a", "stat": {{"{LONG}": 1}}}}', "a Stat has no xxx"),
     "long entry": (f'{HEAD}{{"path": "/a", "acl": ["{LONG}"]}}', "an ACL has entries such as"),
     "long zxid": (f'{HEAD}{{"path": "/a", "stat": {{"czxid": "{LONG}"}}}}', "czxid: .* is no whole number"),
+    "huge version": (f'{HEAD}{{"path": "/a", "stat": {{"version": {1 << 31}}}}}', "version is 2147483648; it has to"),
     "bare hexadecimal": (HEAD.replace("0x1", "10000002a"), "'10000002a' is ambiguous: write 0x10000002a"),
     "leading zeros": (f'{HEAD}{{"path": "/a", "stat": {{"mzxid": "0010"}}}}', "mzxid: '0010' is ambiguous"),
     "bare session": (f'{HEAD}{{"session": "1000000a", "timeout_ms": 1}}', "session: '1000000a' is ambiguous"),
@@ -97,6 +98,12 @@ def test_zxids_and_session_ids_are_decimal_without_0x(tmp_path: Path, written: s
     lines = jsonlines_reader.read(file, lambda _: None)
     stat = stat_of(lines.records[b"/a"])
     assert {lines.zxid, *lines.sessions, stat.czxid, stat.mzxid, stat.ephemeral_owner} == {0x10000002A}
+
+
+@pytest.mark.parametrize("written", ["3", "3.0", '"3"'])
+def test_a_version_is_read_as_spreadsheets_and_scripts_write_it(written: str) -> None:
+    records = jsonlines_reader.znodes(f'{{"path": "/a", "stat": {{"version": {written}}}}}', "the file")
+    assert stat_of(records[b"/a"]).version == 3
 
 
 def test_a_session_id_may_be_negative_as_java_prints_it(tmp_path: Path) -> None:

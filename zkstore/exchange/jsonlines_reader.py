@@ -29,7 +29,7 @@ from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.apply import is_stored_only
 from zkstore.model.escaping import cut, quoted
-from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, long_of, pack_int32
+from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, long_of, pack_int32, whole_of
 from zkstore.model.quotas import Quota
 from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
@@ -42,6 +42,11 @@ _HEADER_KEYS: Final = frozenset({"format", "version", "zxid", "digest", "epochs"
 _SESSION_KEYS: Final = frozenset({"session", "timeout_ms", "password"})
 _ZNODE_KEYS: Final = frozenset({"path", "path_base64", "data", "data_base64", "stat", "acl", "owner", "overflowed"})
 _NO_STAT: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+_LONG_BOUNDS: Final = (-(1 << 63), (1 << 63) - 1)
+_STAT_BOUNDS: Final = {
+    **dict.fromkeys(("ctime_ms", "mtime_ms"), _LONG_BOUNDS),
+    **dict.fromkeys(("version", "cversion", "aversion", "num_children"), (INT32_MIN, INT32_MAX)),
+}
 
 LINE_BYTES_MAX: Final = 96 << 20
 """The default limit for one znode's text. It has room for 64 MiB of data in base64; a small packed file can hold a line
@@ -137,12 +142,10 @@ class _LineReading:
             header = _loaded(line)
             if header.get("format") != FORMAT:
                 raise ValueError(f"the format is {quoted(header.get('format'))}")
-            refuse_unknown(int(header["version"]), FORMAT_VERSION, self._file)
+            refuse_unknown(whole_of(header["version"], "version"), FORMAT_VERSION, self._file)
             _refuse_unknown(header, _HEADER_KEYS, "the first line")
             digest = header.get("digest")
-            epochs = Epochs(*map(int, header.get("epochs", (0, 0))))
-            if not all(0 <= epoch <= limits.EPOCH_MAX for epoch in epochs):
-                raise ValueError(f"epochs go from 0 to {limits.EPOCH_MAX:,}")
+            epochs = Epochs(*(whole_of(each, "an epoch", 0, limits.EPOCH_MAX) for each in header.get("epochs", (0, 0))))
             zxid = _long(header, "zxid")
             if zxid < 0:
                 raise ValueError(f"{header['zxid']} is no zxid: these have 63 bits")
@@ -163,8 +166,8 @@ class _LineReading:
             password = bytes.fromhex(line["password"]) if "password" in line else password_of(number)
             if "timeout_ms" not in line:
                 raise ValueError("a session needs its timeout_ms")
-            timeout_ms = int(line["timeout_ms"])
-            if not _fits(timeout_ms):
+            timeout_ms = whole_of(line["timeout_ms"], "timeout_ms", *_LONG_BOUNDS)
+            if not INT32_MIN <= timeout_ms <= INT32_MAX:
                 raise ValueError(f"a timeout of {timeout_ms:,} ms is out of range")
             self._sessions[number] = SessionRecord(timeout_ms, password)
             return
@@ -392,8 +395,15 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
         raise ValueError("overflowed is neither true nor false")
     try:
         return records_.make(data, stat, acl, owner, has_overflowed=has_overflowed)
-    except StructError as error:
-        raise ValueError(f"a number does not fit ({error})") from error
+    except StructError:  # Only then is each number looked at: an export has millions, and all are right.
+        return records_.make(data, _with_whole_numbers(stat), acl, owner, has_overflowed=has_overflowed)
+
+
+def _with_whole_numbers(stat: Stat) -> Stat:
+    try:
+        return stat._replace(**{name: whole_of(getattr(stat, name), name, *fit) for name, fit in _STAT_BOUNDS.items()})
+    except ValueError as error:
+        raise ValueError(f"a number does not fit: {error}") from None
 
 
 def _newest_zxid(record: bytes) -> int:
@@ -403,14 +413,9 @@ def _newest_zxid(record: bytes) -> int:
 
 def _entry_of(entry: Any) -> Acl:
     match entry:
-        case [int(perms), str(scheme), str(id_)] if _fits(perms):
+        case [int(perms), str(scheme), str(id_)] if INT32_MIN <= perms <= INT32_MAX:
             return Acl(perms, scheme, id_)
     raise ValueError(f'an ACL has entries such as [31, "world", "anyone"], and not {cut(json.dumps(entry))}')
-
-
-def _fits(number: int) -> bool:
-    """Whether it fits the 32 bits that the protocol has for it."""
-    return INT32_MIN <= number <= INT32_MAX
 
 
 def _bytes(line: Mapping[str, Any], name: str, written: str | bytes = "") -> bytes | None:

@@ -204,6 +204,10 @@ CONFIGURATION: Final = (
         "All servers of an ensemble must have the same tree.",
     ),
     KnownDifference(
+        "The admin command restore answers a damaged snapshot with 400, and one that is too large with 413.",
+        "The fault is the caller's, and 500 is for the server's own.",
+    ),
+    KnownDifference(
         "The admin server uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
         " latter.",
         "Its callers are clients, not servers.",

@@ -16,6 +16,7 @@ unpack_int32: Final = INT32.unpack_from
 INT32_MIN: Final = -(1 << 31)
 INT32_MAX: Final = (1 << 31) - 1
 
+_WHOLE: Final = re.compile(r"\s*[+-]?[0-9]{1,30}\s*")
 _HEXADECIMAL: Final = re.compile(r"-?0[xX][0-9a-fA-F]{1,32}")
 _DECIMAL: Final = re.compile(r"0+|-?[1-9][0-9]{0,31}")
 _BARE_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{1,16}")
@@ -24,6 +25,17 @@ _BARE_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{1,16}")
 def hex_text(number: int) -> str:
     """A session id or a zxid as ZooKeeper prints it: 0x and its 64 bits, without a sign."""
     return f"{number & 0xFFFFFFFFFFFFFFFF:#x}"
+
+
+def whole_of(given: object, name: str, least: int = INT32_MIN, most: int = INT32_MAX) -> int:
+    """A whole number within these bounds, from JSON or text: 3, 3.0 or "3". Raises ValueError, which has the `name`."""
+    number = given
+    if (isinstance(given, str) and _WHOLE.fullmatch(given)) or (isinstance(given, float) and given.is_integer()):
+        number = int(given)
+    if type(number) is not int or not least <= number <= most:
+        fault = "is missing" if given is None else f"is {quoted(given)}"
+        raise ValueError(f"{name} {fault}; it has to be a number from {least:,} to {most:,}")
+    return number
 
 
 def long_of(given: object) -> int:

@@ -11,16 +11,18 @@ import trio
 from zkstore.errors import AuthFailedError
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl, has_super
+from zkstore.model.record import TTL_MS_MAX
 from zkstore.net.http import json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.page import parameters, undo_review, values, writing
+from zkstore.page import parameters, undo_review, writing
 from zkstore.page.page import Page, answering
 from zkstore.page.visitors import LogIn
 from zkstore.page.writing import ConflictError
 
 _BYTES_MAX: Final = {"import": writing.IMPORTED_BYTES_MAX}
 _WRONG_PASSWORD_S: Final = 0.5
+_MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
 
 class Orders:
@@ -53,7 +55,7 @@ class Orders:
 
     async def _log_in(self, request: Request) -> Response:
         page, given = self._page, await parameters.body(request)
-        log_in = LogIn(*(str(given.get(name, "")) for name in LogIn._fields))
+        log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields))
         try:
             identities = page.visitors.prove(request, log_in)
             page.demand_enough(request, identities)
@@ -81,12 +83,12 @@ class Orders:
 
     async def _show(self, request: Request) -> Any:
         given = await parameters.body(request)
-        stream = self._page.streams.get(str(given.get("id")))
+        stream = self._page.streams.get(parameters.text(given, "id"))
         if stream is None:
             raise HttpError(410, "this page's connection has ended; reload the page")
         if (visitor := self._page.visitors.of(request)) is not None:
             stream.belong_to(visitor)
-        stream.show(dict(given["znodes"]), int(given.get("turn", 0)))
+        stream.show(parameters.shown_znodes(given), parameters.whole(given, "turn", default=0))
         return {}
 
     # --- writing ----------------------------------------------------------------------------------
@@ -94,76 +96,81 @@ class Orders:
     async def _create(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        mode = str(given.get("mode", "persistent"))
+        mode = parameters.choice(given, "mode", _MODES, "persistent")
         wanted = parameters.text_path(given)
         with writing.making(wanted):
-            path = await client.create(
+            path = await writing.create(
+                client,
                 wanted,
                 parameters.data_of(given),
+                bytes_max=self._page.frame_bytes_max,
                 acl=self._acl_of(given) if given.get("acl") else OPEN_ACL,
                 ephemeral=mode == "ephemeral",
                 container=mode == "container",
-                ttl_ms=int(given["ttl_ms"]) if mode == "ttl" else None,
-                sequential=bool(given.get("sequential")),
+                ttl_ms=parameters.whole(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
+                sequential=parameters.flag(given, "sequential"),
             )
         return self._done(request, visitor, {"path": path})
 
     async def _set(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        path, data = parameters.text_path(given), parameters.data_of(given)
-        await writing.demand_same(client, path, given.get("czxid"))
-        stat = await client.set(path, data, version=int(given["version"]))
+        path, data, version = self._path_of(given), parameters.data_of(given), parameters.version_of(given)
+        await writing.demand_same(client, path, parameters.czxid_of(given))
+        stat = await writing.set_data(client, path, data, version, bytes_max=self._page.frame_bytes_max)
         return self._done(request, visitor, {"version": stat.version, "zxid": zxids.text(stat.mzxid)})
 
     async def _delete(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        path = parameters.text_path(given)
-        await writing.demand_same(client, path, given.get("czxid"))
+        path, version, count = self._path_of(given), parameters.version_of(given), parameters.whole(given, "count")
+        await writing.demand_same(client, path, parameters.czxid_of(given))
         with self._page.at_work(client):
-            count = await writing.delete(
-                client, self._page.trees.now(), path, int(given["version"]), int(given["count"])
-            )
+            count = await writing.delete(client, self._page.trees.now(), path, version, count)
         return self._done(request, visitor, {"count": count})
 
     async def _acl(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        path, acl = parameters.text_path(given), self._acl_of(given)
-        await writing.demand_same(client, path, given.get("czxid"))
-        with_subtree = bool(given.get("with_subtree"))
+        path, acl, version = self._path_of(given), self._acl_of(given), parameters.version_of(given)
+        with_subtree, bytes_max = parameters.flag(given, "with_subtree"), self._page.frame_bytes_max
+        await writing.demand_same(client, path, parameters.czxid_of(given))
         with self._page.at_work(client):
             count = await writing.set_acl(
-                client, self._page.trees.now(), path, acl, int(given["version"]), with_subtree=with_subtree
+                client, self._page.trees.now(), path, acl, version, with_subtree=with_subtree, bytes_max=bytes_max
             )
         return self._done(request, visitor, {"count": count})
 
     async def _copy(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        target = parameters.checked(str(given.get("target", ""))).decode()
+        target = self._path_of(given, "target")
         with self._page.at_work(client):
             count, warnings = await writing.copy(
                 client,
                 self._page.trees.now(),
-                parameters.text_path(given),
+                self._path_of(given),
                 target,
-                moves=bool(given.get("moves")),
+                moves=parameters.flag(given, "moves"),
                 bytes_max=self._page.frame_bytes_max,
             )
         return self._done(request, visitor, {"count": count, "path": target}, warnings)
 
     async def _import(self, request: Request) -> Any:
         """The body is the file itself: one string of JSON as long as that would hold up the server while it is read."""
-        target = parameters.checked(parameters.demanded(request, "path")).decode()
+        target = self._path_of({"path": parameters.demanded(request, "path")})
         client, visitor = await self._page.client(request)  # first, so that a stranger cannot send a long body
         with self._page.at_work(client):
             count, warnings = await writing.bring_in(client, await request.read(), target, self._page.frame_bytes_max)
         return self._done(request, visitor, {"count": count}, warnings)
 
+    def _path_of(self, given: Mapping[str, Any], name: str = "path") -> str:
+        path = parameters.text_path(given, name)
+        writing.demand_room_for_path(path, self._page.frame_bytes_max)
+        return path
+
     def _acl_of(self, given: Mapping[str, Any]) -> tuple[Acl, ...]:
-        return self._page.visitors.with_hashes(values.acl_from(given["acl"]))
+        return self._page.visitors.with_hashes(parameters.acl_of(given))
 
     def _done(self, request: Request, visitor: Any, value: dict[str, Any], warnings: Sequence[str] = ()) -> Response:
         value |= {"warnings": warnings} if warnings else {}
@@ -181,6 +188,6 @@ class Orders:
         return self._done(request, visitor, {"count": len(undo.plan.steps)}, warnings)
 
     async def _count(self, request: Request) -> Any:
-        path = parameters.text_path(await parameters.body(request))
+        path = self._path_of(await parameters.body(request))
         client, visitor = await self._page.client(request)
         return self._done(request, visitor, {"count": len(await writing.below(client, self._page.trees.now(), path))})

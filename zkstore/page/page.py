@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NamedTuple, TypeVar
@@ -24,11 +23,12 @@ from zkstore.errors import (
     NotEmptyError,
     QuotaExceededError,
     RequestError,
-    StorageError,
+    RequestTooLargeError,
     ZkStoreError,
 )
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import SUPER, Identity
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
@@ -59,6 +59,7 @@ _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
     (NotEmptyError, 409),
     (ChangedSinceError, 409),
     (ConflictError, 409),
+    (RequestTooLargeError, 413),
     (ClientError, 503),
 )
 
@@ -194,12 +195,10 @@ class Page:
 
     async def planned(self, request: Request, given: Mapping[str, Any]) -> Undo:
         """The undo that a question or an order names."""
-        reader, moment = self.reader(request), str(given.get("at", ""))
-        path, what = parameters.checked(str(given.get("path", "/"))), given.get("what")
-        undo = LiveUndo(self.trees, reader.asker, path)
-        plan = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}.get(str(what))
-        if plan is None:
-            raise ValueError("the parameter `what` has to be txn, since or gone")
+        reader, moment = self.reader(request), parameters.text(given, "at")
+        undo = LiveUndo(self.trees, reader.asker, parameters.checked(parameters.text(given, "path", "/")))
+        plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
+        plan = plans[parameters.choice(given, "what", plans)]
         return await self.read(lambda: plan(moment), is_past=True)
 
     async def pieces(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
@@ -234,9 +233,7 @@ def failed(error: Exception) -> Response:
     status = next((status for kind, status in _STATUS if isinstance(error, kind)), 400)
     name = error.name if isinstance(error, RequestError) else type(error).__name__.removesuffix("Error")
     text = "; ".join([_in_words(error), *getattr(error, "__notes__", ())])
-    if isinstance(error, StorageError) and threading.current_thread() is not threading.main_thread():
-        text = str(error)
-    return json_text.response({"error": text, "kind": name}, status)
+    return json_text.response({"error": cut(text, MESSAGE_CHARACTERS_MAX), "kind": name}, status)
 
 
 def _in_words(error: Exception) -> str:
@@ -247,4 +244,4 @@ def _in_words(error: Exception) -> str:
     path = getattr(error, "path", None)
     if isinstance(error, NoAuthError) and path is None:  # it is about the caller, not about a znode
         return _NOT_ALLOWED
-    return str(error) if words is None else words.format(path or "the znode")
+    return str(error) if words is None else words.format(cut(path or "the znode"))

@@ -1,22 +1,37 @@
-"""The parameters and the body of a request from the browser, parsed and checked."""
+"""The parameters and the body of a request to the page or the storage API, parsed and checked.
+
+`given` is a request's query or its JSON body, so a field follows one rule in both. Every function raises ValueError,
+whose message names the field.
+"""
 
 from __future__ import annotations
 
 import base64
-import binascii
-import json
-from collections.abc import Mapping
-from typing import Any
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, Final
 
 from zkstore.model import paths
+from zkstore.model.acl import Acl
+from zkstore.model.escaping import quoted
+from zkstore.model.integers import INT32_MAX, INT32_MIN, long_of, whole_of
+from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request
+from zkstore.page.live import Known
+from zkstore.page.values import PERMISSIONS
+
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
+
+# --- a whole request ------------------------------------------------------------------------------
 
 
 async def body(request: Request) -> dict[str, Any]:
-    """The JSON object that was sent. Raises ValueError."""
+    """The JSON object that was sent."""
+    sent = await request.read()
     try:
-        found = json.loads(await request.read() or b"{}")
-    except (ValueError, RecursionError) as error:
+        found = json_text.parsed(sent or b"{}")
+    except ValueError as error:
         raise ValueError(f"the request's body is not valid JSON: {error}") from None
     if not isinstance(found, dict):
         raise ValueError("the request's body has to be a JSON object")
@@ -28,26 +43,13 @@ def path_of(request: Request) -> bytes:
     return checked(request.query.get("path", "/"))
 
 
-def text_path(given: Mapping[str, Any]) -> str:
-    """The path in an object. Raises ValueError."""
-    return checked(str(given.get("path", ""))).decode()
-
-
-def checked(text: str) -> bytes:
-    """A path as bytes. Raises ValueError where it is not valid."""
-    path = text.encode("utf-8", "surrogateescape")
-    if flaw := paths.flaw(path):
-        raise ValueError(f"{text!r} is not a valid path: {flaw}")
-    return path
-
-
 def moment_of(request: Request) -> str:
     """The moment that is asked for; "" for now."""
     return request.query.get("at", "")
 
 
 def demanded(request: Request, name: str) -> str:
-    """A parameter that has to be there. Raises ValueError."""
+    """A parameter that has to be there."""
     found = request.query.get(name)
     if not found:
         raise ValueError(f"{name}=... is missing")
@@ -55,17 +57,115 @@ def demanded(request: Request, name: str) -> str:
 
 
 def number(request: Request, name: str, default: int) -> int:
-    """A count. Raises ValueError."""
-    text = request.query.get(name, "")
-    if text and not (text.isascii() and text.isdecimal() and len(text) < 10):
-        raise ValueError(f"{name}={text}: this has to be a number")
-    return int(text) if text else default
+    """A count; an empty parameter is none."""
+    return whole(request.query, name) if request.query.get(name) else default
+
+
+# --- fields of any kind ---------------------------------------------------------------------------
+
+
+def text(given: Mapping[str, Any], name: str, default: str = "") -> str:
+    """Text, or a number as text. The message does not repeat the value, which may be a password."""
+    value = given.get(name)
+    if isinstance(value, list | dict):
+        raise ValueError(f"{name} has to be text in quotes")
+    found = default if value is None else str(value)
+    if not found.isascii() and _SURROGATE.search(found):
+        raise ValueError(f"{name} is not valid Unicode: it has half of a surrogate pair")
+    return found
+
+
+def whole(
+    given: Mapping[str, Any], name: str, least: int = 0, most: int = INT32_MAX, *, default: int | None = None
+) -> int:
+    """A whole number within these bounds, also as text. Without a `default` it has to be there."""
+    return whole_of(given.get(name, default), name, least, most)
+
+
+def flag(given: Mapping[str, Any], name: str) -> bool:
+    """False where it is not there."""
+    found = _FLAGS.get(text(given, name).lower())
+    if found is None:
+        raise ValueError(f"{name} is {quoted(given[name])}; it has to be true or false")
+    return found
+
+
+def choice(given: Mapping[str, Any], name: str, words: Collection[str], default: str = "") -> str:
+    """One of `words`."""
+    found = text(given, name, default)
+    if found not in words:
+        *most, last = words
+        raise ValueError(f"the parameter `{name}` has to be {', '.join(most)} or {last}")
+    return found
+
+
+# --- fields of a znode ----------------------------------------------------------------------------
+
+
+def checked(written: str) -> bytes:
+    """A valid path, as bytes."""
+    path = written.encode("utf-8", "surrogatepass")
+    if flaw := paths.flaw(path):
+        raise ValueError(f"{quoted(written)} is not a valid path: {flaw}")
+    return path
+
+
+def text_path(given: Mapping[str, Any], name: str = "path") -> str:
+    """A valid path, as text."""
+    return checked(text(given, name)).decode()
+
+
+def version_of(given: Mapping[str, Any], default: int | None = None) -> int:
+    """The version that a write demands; -1 is any."""
+    return whole(given, "version", INT32_MIN, default=default)
+
+
+def czxid_of(given: Mapping[str, Any]) -> int | None:
+    """The czxid of the znode that the caller has seen, if it names one."""
+    value = given.get("czxid")
+    try:
+        return None if value is None else long_of(value)
+    except ValueError as error:
+        raise ValueError(f"czxid has to be a zxid: {error}") from None
 
 
 def data_of(given: Mapping[str, Any]) -> bytes | None:
-    """A znode's data, which comes as base64; null stays null. Raises ValueError."""
-    text = given.get("data")
+    """A znode's data, which comes as base64; null stays null."""
+    if given.get("data") is None:
+        return None
+    written = text(given, "data")
     try:
-        return None if text is None else base64.b64decode(str(text), validate=True)
-    except binascii.Error as error:
+        return base64.b64decode(written, validate=True)
+    except ValueError as error:
         raise ValueError(f"data has to be base64: {error}") from None
+
+
+def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
+    """An ACL as `values.acl_value` writes it. The server judges schemes and ids."""
+    entries, bits = given.get("acl"), dict(PERMISSIONS)
+    fault = f"an ACL is a list of entries, each with scheme, id and may; may is a list of {', '.join(bits)}"
+    if not isinstance(entries, list):
+        raise ValueError(fault)
+    acl = []
+    for entry in entries:
+        match entry:
+            case {"scheme": _, "id": _, "may": list(may)} if all(type(name) is str and name in bits for name in may):
+                acl.append(Acl(sum({bits[name] for name in may}), text(entry, "scheme"), text(entry, "id")))
+            case _:
+                raise ValueError(fault)
+    return tuple(acl)
+
+
+def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, Known]:
+    """The znodes that a page shows, each with its `values.mark`."""
+    shown = given.get("znodes")
+    if not isinstance(shown, dict) or not all(map(_is_mark, shown.values())):
+        raise ValueError("znodes has to be an object that gives each path null or [czxid, mzxid, pzxid, acl_version]")
+    return shown
+
+
+def _is_mark(value: object) -> bool:
+    match value:
+        case None | [str(), str(), str(), int()]:
+            return True
+    return False

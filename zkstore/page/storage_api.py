@@ -14,11 +14,11 @@ from typing import Any, Final
 from zkstore.model import record as records_
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.page import parameters, reading, values
+from zkstore.page import parameters, reading, values, writing
 from zkstore.page.page import Page, answering
 
 _PATH: Final = "/api/v1/storage*"
-_ANY: Final = "-1"
+_ANY: Final = -1
 
 
 class StorageApi:
@@ -49,28 +49,22 @@ class StorageApi:
     async def _create(self, request: Request) -> Response:
         path, data = parameters.checked(request.rest).decode(), await request.read()
         client, _ = await self._page.client(request, sets_cookie=False)
-        await client.create(path, data)
+        await writing.create(client, path, data, bytes_max=self._page.frame_bytes_max)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
         path, data = parameters.checked(request.rest).decode(), await request.read()
         client, _ = await self._page.client(request, sets_cookie=False)
-        await client.set(path, data, version=_version(request))
+        version = parameters.version_of(request.query, _ANY)
+        await writing.set_data(client, path, data, version, bytes_max=self._page.frame_bytes_max)
         return Response(content=b"OK\n")
 
     async def _delete(self, request: Request) -> Response:
         path = parameters.checked(request.rest).decode()
         client, _ = await self._page.client(request, sets_cookie=False)
-        await client.delete(path, version=_version(request))
+        writing.demand_room_for_path(path, self._page.frame_bytes_max)
+        await client.delete(path, version=parameters.version_of(request.query, _ANY))
         return Response(status=204)
-
-
-def _version(request: Request) -> int:
-    text = request.query.get("version", _ANY)
-    try:
-        return int(text)
-    except ValueError:
-        raise ValueError(f"version={text}: this has to be a number") from None
 
 
 def _stat_value(stat: dict[str, int]) -> dict[str, int]:

@@ -70,5 +70,6 @@ def _begin_of_change(before: bytes, after: bytes) -> int:
 
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> list[str]:
     """As `executor.carry_out`. Raises ChangedSinceError, and does nothing, where a znode that was shown has changed."""
+    executor.demand_room(undo.plan, bytes_max)
     await executor.compared(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)  # the writes compare all versions
     return await executor.carry_out(client, undo.plan, bytes_max=bytes_max)

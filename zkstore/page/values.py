@@ -85,17 +85,6 @@ def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, Any]]:
     ]
 
 
-def acl_from(value: Any) -> tuple[Acl, ...]:
-    """The ACL that a browser sends. Raises ValueError."""
-    bits = dict(PERMISSIONS)
-    try:
-        return tuple(
-            Acl(sum({bits[name] for name in each["may"]}), str(each["scheme"]), str(each["id"])) for each in value
-        )
-    except (TypeError, KeyError) as error:
-        raise ValueError(f"an ACL is a list of entries, each with scheme, id and may ({error})") from error
-
-
 def identity_text(identity: Identity) -> str:
     """Scheme and name, without what a password has left."""
     name = acls.user_name(identity)

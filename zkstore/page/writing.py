@@ -2,6 +2,9 @@
 
 So ACLs, quotas and limits hold as for every client, a follower hands on to its leader, and history tells who it was.
 The session lives as long as the page is open somewhere, and with it the ephemeral znodes that were made there.
+
+`bytes_max` is the limit for one request. The server would close the session's connection at a longer one, so such a
+write is refused before it is sent, by RequestTooLargeError.
 """
 
 from __future__ import annotations
@@ -9,25 +12,34 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 import trio
 
+from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, pipelining, planner, subtrees
 from zkstore.client.restoring.planner import RecordChange
 from zkstore.client.session.connection import dial_within
 from zkstore.client.session.state import SessionState
-from zkstore.client.transaction import in_parts
-from zkstore.errors import BadVersionError, ClientError, NodeExistsError, NoNodeError, ZkStoreError
+from zkstore.client.transaction import create_operation, in_parts
+from zkstore.errors import (
+    BadVersionError,
+    ClientError,
+    NodeExistsError,
+    NoNodeError,
+    RequestTooLargeError,
+    ZkStoreError,
+)
 from zkstore.exchange import jsonlines_reader
 from zkstore.model import record as records_
-from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl, Identity, has_super
 from zkstore.model.paths import is_at_or_below, is_zookeepers, parent_of
 from zkstore.model.record import acl_of
+from zkstore.model.stat import Stat
 from zkstore.page.visitors import Visitor
 from zkstore.past.tree_at import TreeAt
+from zkstore.wire.records import DeleteRequest, SetAclRequest, SetDataRequest
 
 
 class ConflictError(ZkStoreError):
@@ -52,6 +64,7 @@ IMPORTED_BYTES_MAX: Final = 32 << 20
 """The limit for a file, which is held in memory until its znodes are made."""
 _WRITE_BYTES: Final = 50
 """What each znode adds to a request, beside its path and data."""
+_HEADER_BYTES: Final = 8  # a request's xid and opcode
 
 
 class Sessions:
@@ -144,22 +157,48 @@ class Sessions:
         return bool(visitor.streams) or trio.current_time() - visitor.seen_s < _LINGER_S
 
 
-async def demand_same(client: Client, path: str, czxid: str | None) -> None:
+def _demand_room(path: str, body: bytes, bytes_max: int) -> None:
+    if (size := _HEADER_BYTES + len(body)) > bytes_max:
+        raise RequestTooLargeError(path, size, bytes_max)
+
+
+def demand_room_for_path(path: str, bytes_max: int) -> None:
+    """Raises RequestTooLargeError where the path alone is too long to read or delete the znode."""
+    _demand_room(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
+
+
+async def create(
+    client: Client, path: str, data: bytes | None, *, bytes_max: int, acl: tuple[Acl, ...] = OPEN_ACL, **kind: Any
+) -> str:
+    """As `Client.create`."""
+    _demand_room(path, create_operation(Chroot(""), path, data, acl, **kind).request.encode(), bytes_max)
+    return await client.create(path, data, acl=acl, **kind)
+
+
+async def set_data(client: Client, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
+    """As `Client.set`."""
+    _demand_room(path, SetDataRequest(path.encode(), data, version).encode(), bytes_max)
+    return await client.set(path, data, version=version)
+
+
+async def demand_same(client: Client, path: str, czxid: int | None) -> None:
     """Raises BadVersionError where the znode was made anew since the visitor read its `czxid`: it counts its versions
     from 0 again, so they do not tell."""
     if czxid is None:
         return
     await client.sync()
     stat = await client.exists(path)
-    if stat is not None and zxids.text(stat.czxid) != czxid:
+    if stat is not None and stat.czxid != czxid:
         raise BadVersionError(path)
 
 
 async def set_acl(
-    client: Client, tree: TreeAt, path: str, acl: tuple[Acl, ...], version: int, *, with_subtree: bool
+    client: Client, tree: TreeAt, path: str, acl: tuple[Acl, ...], version: int, *, with_subtree: bool, bytes_max: int
 ) -> int:
     """Change the ACL of a znode if it still has that version, and then of all below it. Returns of how many."""
     descendants = (await below(client, tree, path))[:-1] if with_subtree else []
+    longest = max([path, *descendants], key=lambda each: len(each.encode()))
+    _demand_room(longest, SetAclRequest(longest.encode(), acl, version).encode(), bytes_max)
     await client.set_acl(path, acl, version=version)
 
     async def set_one(each: str) -> bool:
@@ -249,6 +288,7 @@ async def copy(
     leaving = [RecordChange(each, record, None) for each, record in source.items()] if moves else []
     fresh = [RecordChange(each, None, record) for each, record in (there | wanted).items()]
     whole = await trio.to_thread.run_sync(planner.plan, leaving + fresh)
+    executor.demand_room(whole, bytes_max)
     is_small = executor.fits(whole, bytes_max) and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
     if is_small and not there:
         with making(target):
@@ -295,6 +335,7 @@ async def _fill(
     """Make the wanted znodes, and leave all others. Returns how many writes, and warnings."""
     changes = await subtrees.changes(client, {path: there[path] for path in there.keys() & wanted.keys()}, wanted)
     plan = await trio.to_thread.run_sync(lambda: planner.plan(changes, checks_versions=False))
+    executor.demand_room(plan, bytes_max)
     return len(plan.steps), await executor.carry_out(client, plan, bytes_max=bytes_max)
 
 

@@ -170,7 +170,8 @@ class Learning:
         sent = self._sent
         while sent and (ticket := sent[0][0]) not in self._forwarded and ticket not in self._returning:
             self._sent_bytes -= sent.popleft()[1]
-        while line and self._sent_bytes < limits.FORWARDED_BYTES_MAX:
+        bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.outstanding_bytes_max)
+        while line and self._sent_bytes <= bytes_max:
             ticket, size, message = line.popleft()
             sent.append((ticket, size))
             self._sent_bytes += size

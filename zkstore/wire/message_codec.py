@@ -36,6 +36,7 @@ _INT_MIN: Final = -(1 << 31)
 _INT_MAX: Final = (1 << 31) - 1
 _REMEMBERED_MAX: Final = 1024
 _REMEMBERED_ROWS_MAX: Final = 8
+_REMEMBERED_BYTES_MAX: Final = 1024
 _right_identities: set[tuple[Any, ...]] = set()
 _Check: TypeAlias = Callable[[Any], bool]
 
@@ -94,7 +95,7 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
         return False
     if not _IDENTITIES(value):
         return False
-    if len(value) <= _REMEMBERED_ROWS_MAX:
+    if len(value) <= _REMEMBERED_ROWS_MAX and messages.identities_bytes(value) <= _REMEMBERED_BYTES_MAX:
         if len(_right_identities) >= _REMEMBERED_MAX:
             _right_identities.clear()
         _right_identities.add(value)

@@ -16,12 +16,19 @@ from trio.testing import MockClock
 
 from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
+from tests.exchange.held import loaded
 from tests.waiting import DEADLINE_S
+from tools.apache_trees import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, Restoring
 from zkstore.configuration.config import Config
+from zkstore.exchange.apache import snapshot_writer
+from zkstore.model import record
 from zkstore.model.acl import digest_id
+from zkstore.model.stat import Stat
+from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
 from zkstore.server.http_rights import Rights
+from zkstore.storage.facts import Epochs
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 
@@ -107,7 +114,26 @@ def test_new_sequential_names_come_after_those_of_a_snapshot(server: Server, cli
 
 def test_what_is_no_snapshot_changes_nothing(server: Server) -> None:
     status, _, answer = http(server, "restore", b"junk")
-    assert (status, "the file is cut" in json.loads(answer)["error"]) == (500, True)
+    assert (status, "the file is cut" in json.loads(answer)["error"]) == (400, True)
+
+
+@pytest.mark.parametrize(
+    ("path", "data", "status", "words"),
+    [
+        (b"/large", bytes(1_500_000), 413, "the write to /large takes 1,500,071 bytes"),
+        (b"/\xff", b"", 400, "is no path of a znode"),
+    ],
+    ids=["too large", "bad path"],
+)
+def test_a_snapshot_that_cannot_be_written_is_refused_before_its_first_write(
+    server: Server, client: KazooClient, tmp_path: Path, path: bytes, data: bytes, status: int, words: str
+) -> None:
+    client.ensure_path("/stays")
+    records = {**Tree.new().records, path: record.make(data, Stat(1, 1, 0, 0, 0, 0, 0, 0, len(data), 0, 1))}
+    snapshot_writer.write(TreeContent(loaded(records, {}, 7)), Epochs(0, 0), tmp_path / "out", lambda _: None)
+    answered, _, answer = http(server, "restore", (tmp_path / "out/version-2/snapshot.7").read_bytes())
+    assert (answered, words in json.loads(answer)["error"]) == (status, True)
+    assert client.exists("/stays")
 
 
 def test_clients_can_be_sent_elsewhere(server: Server, client: KazooClient) -> None:
@@ -136,7 +162,7 @@ async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Pa
     view = RecordedServer(settings=Config(data_dir=tmp_path))
     restoring, request = Restoring(view), Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")
     answers = [await restoring.handle(request, Rights(view, request)) for _ in range(2)]
-    assert [each.status for each in answers] == [500, 429]
+    assert [each.status for each in answers] == [400, 429]
     told = answers[1].content
     assert isinstance(told, Iterator)
     assert "not done" in json.loads(b"".join(told))["error"]
@@ -144,7 +170,7 @@ async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Pa
 
 def test_what_was_refused_or_failed_is_counted(server: Server) -> None:
     before = server.run(lambda service: service.view.transfers["restore_error_count"])
-    assert http(server, "restore", b"junk")[0] == 500
+    assert http(server, "restore", b"junk")[0] == 400
     assert server.run(lambda service: service.view.transfers["restore_error_count"]) == before + 1
     assert f"\nrestore_error_count {before + 1}.0\n" in metrics(server)
 

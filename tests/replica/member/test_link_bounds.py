@@ -16,7 +16,7 @@ from zkstore.wire.messages import Forward, Forwards, Revalidate
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import SetDataRequest
 
-WINDOW_BYTES = 300_000
+WINDOW_BYTES = 290_000
 
 
 def sent_sizes(ensemble: Ensemble, follower: Host) -> list[int]:

@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.interop.raw import RawClient, create, set_data
+from zkstore.model.acl import Identity
 from zkstore.server.audit import log as audit_log
+from zkstore.server.audit.events import AuditEvent
 from zkstore.server.audit.log import AuditLog
 from zkstore.testing.servers import Server
 
@@ -66,3 +68,12 @@ def test_the_servers_own_log_will_do(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level("INFO"):
         AuditLog(None).close()
     assert "operation=serverStart\tresult=failure" in caplog.text
+
+
+def test_a_line_stays_short_whatever_a_client_sends() -> None:
+    users = tuple(Identity("digest", f"{number}{'u' * 4_000}:hash") for number in range(255))
+    event = AuditEvent("setAcl", 1, users, "10.0.0.1", b"/" + b"p" * 1_000_000, acl="a" * 1_000_000, result="failure")
+    written = audit_log.line(event, 0, "zk")
+    assert len(written) < 4_000
+    names = [field.partition("=")[0] for field in written.partition(": ")[2].split("\t")]
+    assert names == ["session", "user", "ip", "operation", "znode", "acl", "result"]

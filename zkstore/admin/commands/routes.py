@@ -10,6 +10,7 @@ from zkstore.admin import facts
 from zkstore.admin.commands import transfers
 from zkstore.admin.commands.answering import answer, refusal
 from zkstore.admin.commands.table import COMMANDS, AdminCommand, CommandCall
+from zkstore.model.escaping import cut
 from zkstore.net.http.messages import HTML, Handler, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.server.http_rights import Rights
@@ -32,7 +33,7 @@ def routes(view: ServerView) -> Iterator[Route]:
         return Response(content=links, content_type=HTML)
 
     async def unknown(request: Request) -> Response:
-        return answer(request.rest, {}, f"Unknown command: {request.rest}")
+        return answer(cut(request.rest), {}, f"Unknown command: {cut(request.rest)}")
 
     yield Route("GET", url, listing)
     yield Route("GET", f"{url}/", listing)

@@ -26,12 +26,22 @@ from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_within
-from zkstore.errors import NoAuthError, StorageError, ZkStoreError
+from zkstore.errors import (
+    BadArgumentsError,
+    DamageError,
+    InvalidAclError,
+    NoAuthError,
+    RequestTooLargeError,
+    StorageError,
+    ZkStoreError,
+)
 from zkstore.exchange.apache import snapshot_reader
 from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.model.acl import SUPER, Acl, Identity, digest_id
-from zkstore.model.paths import ROOT, is_zookeepers, parent_of
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut, quoted
+from zkstore.model.paths import ROOT, flaw, is_zookeepers, parent_of, text_of
 from zkstore.model.record import acl_of
+from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
@@ -45,7 +55,7 @@ logger = logging.getLogger(__name__)
 NAMES: Final = ("restore", "shed_connections", "snapshot")
 
 _PIECE_BYTES: Final = 1 << 18
-_COUNTED: Final = {429: "rate_limited", 500: "error"}
+_COUNTED: Final = {400: "error", 413: "error", 429: "rate_limited", 500: "error"}
 _SHED_BYTES_MAX: Final = 4096
 _RESTORE_BYTES_MAX: Final = 1 << 50  # the disk's room is what counts
 TOO_SOON: Final = "not done: this command is running, or ran a moment ago (admin.rateLimiterIntervalInMS)"
@@ -180,13 +190,13 @@ def _shedding(view: ServerView) -> Transfer:
     async def handle(request: Request, rights: Rights) -> Response:
         await _demand_replaceable(rights, view.acls())
         try:
-            wish = json.loads(await request.read())
+            wish = json_text.parsed(await request.read())
             percentage = wish["percentage"]
-        except (ValueError, RecursionError) as error:
+        except ValueError as error:
             return answer("shed_connections", {}, f"Invalid JSON or failed to read request body: {error}", 400)
         except (KeyError, TypeError):
             return answer("shed_connections", {}, "Missing required field: percentage", 400)
-        if not isinstance(percentage, int) or not 0 <= percentage <= 100:
+        if type(percentage) is not int or not 0 <= percentage <= 100:
             return answer("shed_connections", {}, "Percentage must be between 0 and 100", 400)
         shed = view.shed_connections(percentage)
         logger.warning("closed %d connections at the HTTP request of %s", shed, request.address)
@@ -209,6 +219,16 @@ class RateLimit:
             return False
         self._next_s = now_s + self._interval_s
         return True
+
+
+class _NoRoomError(StorageError):
+    """A snapshot is too large for this server's disk or memory."""
+
+
+_CALLERS_FAULTS: Final = (
+    ((_NoRoomError, RequestTooLargeError), 413),
+    ((StorageError, BadArgumentsError, InvalidAclError), 400),
+)
 
 
 class Restoring:
@@ -240,6 +260,7 @@ class Restoring:
                 now = dict(self._view.records())
                 await _demand_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
                 plan = await trio.to_thread.run_sync(_plan, now, wanted)
+                executor.demand_room(plan, config.frame_bytes_max)
                 logger.warning("%s restores a snapshot by HTTP: %d writes", request.address, len(plan.steps))
                 peer, identities = (request.acl_address, request.port or 1), _restorer(rights)
                 dial = dial_within(lambda theirs: self._view.adopt(theirs, peer, identities))
@@ -250,8 +271,10 @@ class Restoring:
                 if isinstance(error, NoAuthError) and not rights.is_admin:
                     raise
                 text = "; ".join([str(error), *getattr(error, "__notes__", ())])
+                text = cut(text.replace(str(draft), "the snapshot"), MESSAGE_CHARACTERS_MAX)
+                status = next((status for kinds, status in _CALLERS_FAULTS if isinstance(error, kinds)), 500)
                 logger.error("the restore of a snapshot by HTTP failed: %s", text)
-                return answer("restore", {}, text, status=500)
+                return answer("restore", {}, text, status=status)
             finally:
                 draft.unlink(missing_ok=True)
             for warning in warnings:
@@ -270,24 +293,35 @@ def _restorer(rights: Rights) -> tuple[Identity, ...]:
 
 
 async def _receive(request: Request, draft: Path) -> None:
-    """Raises OSError where it would take more than half of what the disk has left."""
+    """Raises OSError, and _NoRoomError where it would take more than half of what the disk has left."""
     left = shutil.disk_usage(draft.parent).free // 2
     async with await trio.open_file(draft, "wb", opener=private) as file:
         async for piece in request.body:
             left -= len(piece)
             if left < 0:
-                raise OSError("the snapshot would take more than half of the free space in the data directory")
+                raise _NoRoomError("the snapshot would take more than half of the free space in the data directory")
             await file.write(piece)
 
 
 def _read(draft: Path) -> dict[bytes, bytes]:
     """The snapshot's znodes by path, without ephemerals and ZooKeeper's own. Raises StorageError."""
-    demand_room = memory.guard("this snapshot", "Run `zkstore import` and `zkstore restore --to` elsewhere")
+    guard = memory.guard("this snapshot", "Run `zkstore import` and `zkstore restore --to` elsewhere")
+
+    def demand_room(needed_bytes: int = 0) -> None:
+        try:
+            guard(needed_bytes)
+        except StorageError as error:
+            raise _NoRoomError(str(error)) from None
+
     demand_room(2 * draft.stat().st_size)
     tree = snapshot_reader.read(ApacheFile(0, draft), lambda _: demand_room()).tree
     demand_room(2 * memory.weight_bytes(draft.stat().st_size, len(tree.nodes)))  # for the records and the plan
     conversion.settle(tree, 0)
-    return subtrees.placed(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
+    wanted = subtrees.placed(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
+    for path in wanted:
+        if fault := flaw(path):
+            raise DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=draft)
+    return wanted
 
 
 def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:

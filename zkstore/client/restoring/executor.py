@@ -22,7 +22,15 @@ from zkstore import limits
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining, planner, subtrees
 from zkstore.client.restoring.planner import OPENING_PERMS, Plan, RecordChange, StepVerb, SubtreeWrite
-from zkstore.errors import ClientError, ConnectionLossError, NoAuthError, NoNodeError, RequestError, StorageError
+from zkstore.errors import (
+    ClientError,
+    ConnectionLossError,
+    NoAuthError,
+    NoNodeError,
+    RequestError,
+    RequestTooLargeError,
+    StorageError,
+)
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
@@ -40,6 +48,9 @@ ADVANCE_MAX: Final = 10_000_000
 _BY_NAME_MAX: Final = 100_000  # a name that is further ahead of its parent's counter is no sequential one, but a time
 _STEPS_MAX: Final = 1_000  # of one transaction among several, so that other clients do not wait long
 _STEP_BYTES: Final = 40  # of a request, beside path, data and ACL
+_ALONE_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
+"""The same, exactly, of a request for one step."""
+_TTL_BYTES: Final = 8
 _LOSSES_MAX: Final = 3
 _PASSING: Final = "~zkstore"
 _NEEDS: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
@@ -52,6 +63,16 @@ class ChangedSinceError(StorageError):
 def fits(plan: Plan, bytes_max: int) -> bool:
     """Whether one transaction holds all creates, sets and deletes."""
     return sum(map(_bytes_of, plan.steps)) <= bytes_max
+
+
+def demand_room(plan: Plan, bytes_max: int) -> None:
+    """Raises RequestTooLargeError where a single write is more than a server with this request limit takes."""
+    for step in plan.steps:
+        size = _ALONE_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
+        if step.verb in (StepVerb.CREATE, StepVerb.SET_ACL):
+            size += _acl_bytes(step.acl) + (0 if step.ttl_ms is None else _TTL_BYTES)
+        if size > bytes_max:
+            raise RequestTooLargeError(step.path, size, bytes_max)
 
 
 def is_at_once(plan: Plan, bytes_max: int) -> bool:
@@ -336,9 +357,12 @@ def _passing(behind: dict[str, int]) -> Iterator[SubtreeWrite]:
 
 
 def _bytes_of(step: SubtreeWrite) -> int:
-    acl = step.acl if step.verb is StepVerb.CREATE else ()
-    acl_bytes = sum(12 + len(entry.scheme) + len(entry.id.encode()) for entry in acl)
+    acl_bytes = _acl_bytes(step.acl) if step.verb is StepVerb.CREATE else 0
     return len(step.path.encode()) + len(step.data or b"") + acl_bytes + _STEP_BYTES
+
+
+def _acl_bytes(acl: tuple[Acl, ...]) -> int:
+    return sum(12 + len(entry.scheme.encode()) + len(entry.id.encode()) for entry in acl)
 
 
 def _as_named_in(acl: tuple[Acl, ...], identities: Sequence[Identity] | None) -> list[Identity]:

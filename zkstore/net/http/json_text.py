@@ -1,4 +1,4 @@
-"""JSON answers: of one piece, or of any length in pieces that are made while they are sent.
+"""JSON bodies, and JSON answers: of one piece, or of any length in pieces that are made while they are sent.
 
 Users' text stays text, whatever it holds. A lone surrogate, Python's form of a byte that is not UTF-8, is written as an
 escape.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkstore.net.http.messages import Response
 
@@ -21,6 +21,16 @@ class Entries(NamedTuple):
     """An object whose entries are taken one after the other."""
 
     pairs: Iterable[tuple[str, object]]
+
+
+def parsed(body: bytes) -> Any:
+    """The value in a request's body. Raises ValueError."""
+    try:
+        return json.loads(body)
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    except UnicodeDecodeError:
+        raise ValueError("it is not UTF-8") from None
 
 
 def response(value: object, status: int = 200) -> Response:

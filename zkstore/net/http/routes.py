@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
+from zkstore.model.escaping import cut
 from zkstore.net.http.messages import Handler, HttpError, Request, Response
 
 _READING: Final = ("GET", "HEAD")
@@ -71,12 +72,12 @@ class Routes:
         if by_method is None:
             pattern = next((each for each in self._open if path.startswith(each[:-1])), None)
             if pattern is None:
-                raise HttpError(404, f"there is nothing at {path}")
+                raise HttpError(404, f"there is nothing at {cut(path)}")
             by_method = self._by_path[pattern]
         route = by_method.get("GET" if method in _READING else method)
         if route is None:
             allowed = sorted({*by_method, *(_READING if "GET" in by_method else ())})
             if method == "OPTIONS":
                 return Route(method, path, partial(_tell, [*allowed, method]), takes_any_host=True)
-            raise HttpError(405, f"{path} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})
+            raise HttpError(405, f"{cut(path)} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})
         return route

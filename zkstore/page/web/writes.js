@@ -152,7 +152,7 @@ export function create(parent) {
         path: name.value.startsWith("/") ? name.value : join(parent, name.value),
         data: base64(ENCODER.encode(area.value)),
         mode: mode.value,
-        ttl_ms: Number(ttl.value) * 1000,
+        ttl_ms: Math.round(Number(ttl.value) * 1000),
         sequential: sequential.checked && !sequential.disabled,
       });
       if (mode.value === "ephemeral") hold();

@@ -24,7 +24,7 @@ from zkstore.configuration.config import Config
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut, on_a_line
 from zkstore.model.integers import hex_text
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -37,6 +37,7 @@ FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
 
 _WAITING_MAX: Final = 1000
+_FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three of them fit into a message of the server's log.
 _SOURCE: Final = "audit.Slf4jAuditLogger"
 
 
@@ -127,18 +128,21 @@ class _RotatingFile(RotatingFileHandler):
 
 
 def line(event: AuditEvent, time_s: float, own_name: str) -> str:
-    """As ZooKeeper's own logger writes it. Whatever users chose stays on the line and in its field."""
+    """As ZooKeeper's own logger writes it. Whatever users chose stays on the line and in its field.
+
+    A long field loses its middle, or one request could push all other lines out of the files.
+    """
     fields = [] if event.session_id is None else [f"session={hex_text(event.session_id)}"]
     fields.append(f"user={_users(event.identities) if event.identities else own_name}")
     if event.address is not None:
         fields.append(f"ip={event.address}")
     fields.append(f"operation={event.operation}")
     if event.path is not None:
-        fields.append(f"znode={on_a_line(event.path.decode('utf-8', 'replace'))}")
+        fields.append(f"znode={_field(event.path.decode('utf-8', 'replace'))}")
     if event.znode_type is not None:
         fields.append(f"znode_type={event.znode_type}")
     if event.acl is not None:
-        fields.append(f"acl={on_a_line(event.acl)}")
+        fields.append(f"acl={_field(event.acl)}")
     fields.append(f"result={event.result}")
     level = "ERROR" if event.result == "failure" else "INFO"
     return f"{_second(int(time_s))},{int(time_s * 1000) % 1000:03} {level} {_SOURCE}: {chr(9).join(fields)}"
@@ -149,9 +153,13 @@ def _second(time_s: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_s))
 
 
-@lru_cache(maxsize=1024)
+@lru_cache(maxsize=8)  # few, because a key may have megabytes
 def _users(identities: tuple[Identity, ...]) -> str:
-    return on_a_line(",".join(map(acls.user_name, identities)))
+    return _field(",".join(cut(acls.user_name(identity)) for identity in identities))
+
+
+def _field(text: str) -> str:
+    return on_a_line(cut(text, _FIELD_CHARACTERS_MAX))
 
 
 def _own_name() -> str:
