@@ -11,12 +11,13 @@ import mmap
 import os
 import select
 import selectors
+import signal
 import socket
 import struct
 import sys
 import time
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -489,3 +490,55 @@ def ended_child() -> int:
             found = waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             return 0 if found is None else int(found.si_pid)
     return 0
+
+
+# --- other processes ----------------------------------------------------------------------------
+
+_PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
+_PR_SET_CHILD_SUBREAPER: Final = 36
+_SI_KERNEL: Final = 0x80
+
+
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent ends. Only Linux can."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+
+
+def die_with_parent() -> None:
+    """Get SIGKILL when this process's parent ends, also after an exec. Only Linux can."""
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def _prctl(option: int, value: int) -> None:
+    if _is_linux() and (prctl := _c_function("prctl")) is not None:
+        import ctypes
+
+        prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
+
+
+def parents_of_processes() -> dict[int, int]:
+    """The parent of each process that has not ended; empty where the system does not tell."""
+    rows: list[Sequence[bytes]] = []  # pid, state, parent
+    if not OWN_PROCESS.exists():
+        import subprocess
+
+        command = ("/bin/ps", "-A", "-o", "pid=", "-o", "stat=", "-o", "ppid=")
+        with suppress(OSError), subprocess.Popen(command, stdout=subprocess.PIPE) as ps:
+            rows = [row for line in ps.communicate()[0].splitlines() if int((row := line.split())[0]) != ps.pid]
+    elif OWN_PROCESS.readlink().name == str(os.getpid()):  # or else it shows another namespace's processes
+        for folder in PROCESSES.glob("[0-9]*"):
+            with suppress(OSError):
+                rows.append([folder.name.encode(), *(folder / "stat").read_bytes().rpartition(b")")[2].split()[:2]])
+    return {int(row[0]): int(row[2]) for row in rows if len(row) == 3 and not row[1].startswith(b"Z")}
+
+
+def wait_for_signal(numbers: Collection[int]) -> tuple[int, bool]:
+    """The next of these blocked signals, and whether a key sent it to all of the terminal's foreground."""
+    keys = (signal.SIGINT, signal.SIGQUIT)
+    if (sigwaitinfo := getattr(signal, "sigwaitinfo", None)) is not None and _is_linux():
+        info = sigwaitinfo(numbers)
+        return info.si_signo, info.si_signo in keys and info.si_code == _SI_KERNEL
+    number = signal.sigwait(numbers)
+    with suppress(OSError), Path("/dev/tty").open("rb") as terminal:  # macOS does not name the sender.
+        return number, number in keys and os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
+    return number, False

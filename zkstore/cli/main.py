@@ -21,6 +21,7 @@ _BY_TASK: Final = {
     },
     "Read and change data": {
         "shell": ("zkstore.cli.shell", "read and write znodes, with the commands of zkCli.sh"),
+        "lock": ("zkstore.cli.lock", "run a command while holding a lock, as flock does on one machine"),
         "link": ("zkstore.cli.link", "print the link that opens a server's web page as its owner"),
     },
     "Look into history": {
@@ -61,6 +62,7 @@ _HABITS: Final = {
     **dict.fromkeys(("ui", "web", "page", "open"), "link"),
     **dict.fromkeys(("health", "info", "ruok", "srvr", "mntr"), "status"),
     **dict.fromkeys(("-server", "--server"), "`shell --server`"),
+    "flock": "lock",
     "snapshot": "backup",
     "upgrade": "`manual upgrade`",
 }

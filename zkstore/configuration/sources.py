@@ -50,8 +50,8 @@ _HEADINGS: Final = ("zkstore", "zookeeper", "server", "settings")
 _SHELL_WORDS: Final = ("export", "set", "declare")
 _ASSIGNMENT: Final = r"(?s)([\w.-]+)\s*=\s*(.*)"
 
-_NOT_SETTINGS: Final = (failpoints.VARIABLE, "ZKSTORE_AUTH")
-"""Variables with the prefix that are not settings. ZKSTORE_AUTH is the log-in of commands."""
+_NOT_SETTINGS: Final = (failpoints.VARIABLE, "ZKSTORE_AUTH", "ZKSTORE_FENCE", "ZKSTORE_LOCK_ZNODE")
+"""Variables with the prefix that are not settings: the log-in of commands, and what `zkstore lock` sets."""
 
 
 def from_file(path: Path) -> list[Given]:

@@ -49,13 +49,13 @@ def main(arguments: list[str]) -> int:
         read_only=options.read_only,
         wait=options.wait,
         as_json=options.as_json,
-        auth=options.auth if len(options.auth) else java_login.from_variables(os.environ),
+        auth=identities_of(options),
         tls=tls,
     )
     status = 1
     unwritable: BaseException | None = None
     try:
-        status = _run(settings, [_as_given(word) for word in options.command])
+        status = _run(settings, [as_given(word) for word in options.command])
     except* KeyboardInterrupt:
         status = INTERRUPTED
     except* BrokenPipeError:
@@ -79,18 +79,19 @@ def _run(settings: Settings, command: list[str]) -> int:
     return status
 
 
-def _as_given(word: str) -> str:
+def as_given(word: str) -> str:
     """A word of the command line by its bytes, which mean UTF-8 to a server, whatever they mean to this terminal."""
     return os.fsencode(word).decode("utf-8", "surrogateescape")
 
 
-def _parser() -> Parser:
-    parser = Parser(
-        "shell",
-        "A shell for ZooKeeper's znodes: the commands, options and output of zkCli.sh, and some more.",
-        epilog=_EXAMPLES,
-        usage="[options] [COMMAND ARGUMENTS...]",
-    )
+def identities_of(options: argparse.Namespace) -> credentials.Identities:
+    """Those that the flags or the variable give, or else the login that zkCli.sh would use."""
+    given: credentials.Identities = options.auth
+    return given if len(given) else java_login.from_variables(os.environ)
+
+
+def add_server_arguments(parser: Parser) -> None:
+    """`-server` and `-timeout`, as zkCli.sh has them."""
     parser.add_argument(
         "-server",
         "--server",
@@ -106,6 +107,16 @@ def _parser() -> Parser:
         default=30_000,
         help="session timeout, and how long to try to connect (default: %(default)s)",
     )
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "shell",
+        "A shell for ZooKeeper's znodes: the commands, options and output of zkCli.sh, and some more.",
+        epilog=_EXAMPLES,
+        usage="[options] [COMMAND ARGUMENTS...]",
+    )
+    add_server_arguments(parser)
     parser.add_argument(
         "-r", "--read-only", dest="read_only", action="store_true", help="accept a read-only server that has no quorum"
     )
