@@ -13,7 +13,7 @@ PARTS: Final = {
     "If you write programs": {
         "concepts": "znodes, sessions, ephemerals, watches; shared settings, group membership, locks, leader election",
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
-        "recipes": "locks, elections, queues and barriers in Python; what each promises when something stops",
+        "recipes": "locks, elections, queues and barriers in Python; locks for cron jobs; what each promises when something stops",
         "sharing": "settings that several programs change; live copies of a subtree; groups and service discovery",
         "frameworks": "Django, FastAPI, Celery and gunicorn; forks, gevent, SIGTERM; a start without servers",
         "testing": "start a real server in your tests, and crash it",
