@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from zkstore.client import Client, arguments, connect
+from zkstore.client import OPEN_ACL, Client, arguments, connect
 from zkstore.errors import BadArgumentsError, ConfigError
 
 WRONG: dict[str, tuple[Any, str]] = {
@@ -18,6 +18,14 @@ WRONG: dict[str, tuple[Any, str]] = {
     "no path": (lambda client: client.get(None), "a path is a str, not NoneType"),
     "a callback as watch": (lambda client: client.get("/a", watch=print), r"a watch is a Watch\(\), from which events"),
     "true as watch": (lambda client: client.exists("/a", watch=True), "not True"),
+    "no version": (lambda client: client.set("/a", b"", version=None), "version is a whole number, as stat.version"),
+    "a version as text": (lambda client: client.transaction().check("/a", version="1"), "or -1 for any; not '1'"),
+    "a TTL with a fraction": (lambda client: client.create("/a", ttl_ms=1.5), "ttl_ms is a whole number"),
+    "one entry as acl": (lambda client: client.create("/a", acl=OPEN_ACL[0]), r"not one entry; write acl=\[Acl"),
+    "letters as perms": (lambda client: client.set_acl("/a", [("r", "world", "anyone")]), "an entry of an acl is as"),
+    "a word as mode": (lambda client: client.add_watch("/a", "recursive"), "give AddWatchMode.PERSISTENT or"),
+    "one path for many": (lambda client: client.children_of("/a"), "takes a list of paths"),
+    "a result to retry": (lambda client: client.retry(5), "give the function and its arguments"),
     "a password as text": (lambda client: client.add_auth("digest", "u:pw"), "the credential for digest is bytes"),
 }
 
@@ -30,6 +38,25 @@ async def test_a_value_of_another_type_is_refused_before_anything_is_sent(wrong:
 
     with pytest.raises(TypeError, match=complaint):
         await ask(client)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("ask", "complaint"),
+    [
+        (lambda client: client.set("/a", b"", version=2**31), "a version is at most 2147483647"),
+        (lambda client: client.delete("/a", version=-(2**40)), "a version is at most"),
+        (lambda client: client.set_acl("/a", OPEN_ACL, version=2**31), "a version is at most"),
+        (lambda client: client.transaction().delete("/a", version=2**31), "a version is at most"),
+        (lambda client: client.create("/a", ttl_ms=2**70), "ttl_ms is 1 to 1099511627775"),
+        (lambda client: client.create("/a", ttl_ms=0), "ttl_ms is 1 to"),
+        (lambda client: client.delete("/", recursive=True), "belongs to the server"),
+        (lambda client: client.delete("/zookeeper/quota", recursive=True), "belongs to the server"),
+    ],
+)
+async def test_what_no_server_would_take_is_refused_before_anything_is_sent(ask: Any, complaint: str) -> None:
+    with pytest.raises(BadArgumentsError, match=complaint):
+        await ask(connect("one:1"))
 
 
 @pytest.mark.trio

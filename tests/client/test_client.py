@@ -226,7 +226,7 @@ async def test_many_lists_are_asked_for_before_one_is_there_and_each_may_fail_fo
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve)
         first, second, third = await client.children_of(["/a", "/b", "/c"], watch=watch)
-    assert (first, type(second), str(second), third) == (["x", "y"], NoNodeError, "NoNode for /b", ["x", "y"])
+    assert (first, type(second), str(second)[:14], third) == (["x", "y"], NoNodeError, "NoNode for /b:", ["x", "y"])
     assert (await watch.receive()).path == "/c"
 
 
@@ -246,7 +246,7 @@ async def test_a_code_becomes_its_exception_with_the_user_s_path(client_and_serv
     client, connection = client_and_server
     error = await failing(connection, code, lambda: client.get("/a"))
     assert type(error) is kind
-    assert str(error).endswith(" for /a")
+    assert str(error).partition(": ")[0].endswith(" for /a")
 
 
 async def test_what_does_not_exist_is_none_and_can_be_waited_for(client_and_server: Any) -> None:

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final
+from enum import Enum
+from typing import Any, Final, TypeVar
 
 from zkstore.client.hosts import Address
-from zkstore.errors import ConfigError
+from zkstore.errors import BadArgumentsError, ConfigError
 from zkstore.model.acl import OPEN_ACL, Acl
 
 _INT32_MAX: Final = 0x7FFFFFFF
+
+E = TypeVar("E", bound=Enum)
 
 
 def data_of(given: object) -> bytes | None:
@@ -47,6 +50,34 @@ def check_path(given: object) -> None:
     """Raises TypeError unless it is a str."""
     if not isinstance(given, str):
         raise TypeError(f"a path is a str, not {type(given).__name__}: {given!r}")
+
+
+def version_of(given: object, path: str) -> int:
+    """Raises TypeError unless it is an int, and BadArgumentsError if no znode can have it."""
+    if not isinstance(given, int):
+        raise TypeError(f"version is a whole number, as stat.version, or -1 for any; not {given!r}")
+    if not -_INT32_MAX - 1 <= given <= _INT32_MAX:  # A version wraps around.
+        raise BadArgumentsError(path, reason=f"a version is at most {_INT32_MAX}; give stat.version, or -1 for any")
+    return given
+
+
+def check_ttl_ms(given: object, path: str) -> None:
+    """Raises TypeError unless it is an int, and BadArgumentsError if no znode can have it."""
+    from zkstore.model.record import TTL_MS_MAX  # It loads msgpack, which most clients never need.
+
+    if not isinstance(given, int):
+        raise TypeError(f"ttl_ms is a whole number of milliseconds, not {given!r}")
+    if not 0 < given <= TTL_MS_MAX:
+        raise BadArgumentsError(path, reason=f"ttl_ms is 1 to {TTL_MS_MAX}")
+
+
+def member_of(kind: type[E], given: Any) -> E:
+    """Raises TypeError unless it is a member of the enum, or the number of one."""
+    try:
+        return kind(given)
+    except ValueError:
+        names = " or ".join(f"{kind.__name__}.{each.name}" for each in kind)
+        raise TypeError(f"give {names}, not {given!r}") from None
 
 
 def check_watch(given: object) -> None:

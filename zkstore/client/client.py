@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar, TypeVarTuple
 
 import anyio
 
@@ -15,6 +15,7 @@ from zkstore.client import arguments, hosts
 from zkstore.client.chroot import Chroot
 from zkstore.client.loops import Mailbox
 from zkstore.client.operations import Operations, nothing
+from zkstore.client.retrying import MAY_PASS, TRIES_MAX, Retries
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.deadline import Lifetime
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from zkstore.client.recipes.setting import LiveSetting
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 _IDLE_LOOK_S = 0.05
 _IDLE_LOOKS_MAX = 200
@@ -119,6 +121,24 @@ class Client(Operations):
         if self._term is None or self._term[0] is not life:
             self._term = life, Term(self._session, life, self._chroot, self._acl)
         return self._term[1]
+
+    async def retry(
+        self, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts, tries_max: int | None = TRIES_MAX
+    ) -> T:
+        """Call `function(*args)` again after a lost connection, a renewed session or a busy server; return its result.
+
+            data, stat = await client.retry(client.get, "/settings")
+
+        A write whose reply was lost may have happened, so `function` must be safe to run twice. The pauses grow. After
+        `tries_max` tries, or once the client has ended, the last error is raised; None sets no limit.
+        """
+        retries = Retries(function, tries_max)
+        while True:
+            try:
+                return await function(*args)
+            except MAY_PASS as error:
+                pause_s = retries.pause_s(error, has_client_ended=self._session.has_ended)
+            await anyio.sleep(pause_s)
 
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None:
         """Run `function` until it is done or the client closes, whatever happens to the caller. An error is logged.
@@ -490,6 +510,7 @@ class Client(Operations):
         Servers do not tell afterwards what happened while there was no connection. If you keep a copy of the subtree,
         read it again after each CONNECTED in `states()`: by then the watch is on again.
         """
+        mode = arguments.member_of(AddWatchMode, mode)
         is_new, watch = watch is None, watch or Watch()
         server_path = self._chroot.to_server(path)
         noted = self._watch_on_success(_ADD_WATCH_KINDS[mode], server_path, watch)
@@ -530,7 +551,7 @@ class Client(Operations):
 
         With `local` they go even when no server is connected to hear of it.
         """
-        server_path = self._chroot.to_server(path)
+        kind, server_path = arguments.member_of(WatchKind, kind), self._chroot.to_server(path)
         were_there = False
 
         def forget(code: int) -> None:

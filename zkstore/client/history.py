@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgpack
 
 from zkstore.client.chroot import Chroot
+from zkstore.client.refusals import error_for
 from zkstore.client.session.frames import Carrier
-from zkstore.client.transaction import error_for
 from zkstore.errors import BadArgumentsError, HistoryError, ProtocolError, SystemFailureError, UnimplementedError
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType

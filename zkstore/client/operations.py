@@ -7,13 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
+from zkstore.client.deleting import SubtreeDeletion
+from zkstore.client.parents import make_parents
+from zkstore.client.refusals import error_for
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import Carrier, PlannedRequest
-from zkstore.client.transaction import Transaction, create_operation, error_for
+from zkstore.client.transaction import Transaction, create_operation
 from zkstore.client.watch_table import EventReceiver, PathWatch, WatchTable
 from zkstore.errors import (
     ConnectionLossError,
@@ -28,6 +32,7 @@ from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
+from zkstore.wire.multi import Op
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import (
     AuthPacket,
@@ -56,6 +61,8 @@ if TYPE_CHECKING:
     from zkstore.client.history import History
 
 T = TypeVar("T")
+
+_MAKE_PARENTS_TRIES_MAX: Final = 50
 
 
 class Operations:
@@ -101,23 +108,30 @@ class Operations:
         sequential: bool = False,
         container: bool = False,
         ttl_ms: int | None = None,
+        makepath: bool = False,
     ) -> str:
         """Create a znode; return its path, which for a sequential one ends in the counter.
 
-        path = await client.create("/jobs/job-", b"resize", sequential=True)
+            path = await client.create("/jobs/job-", b"resize", sequential=True, makepath=True)
+
+        An `ephemeral` znode ends with the session, a `container` with its last child, and one with `ttl_ms` when it
+        has had no change and no child for so long. `makepath` creates missing parents, which last. If `acl` is not
+        open, everybody may list those and add to them, but only its owners may delete there.
         """
-        op = create_operation(
-            self._chroot,
-            path,
-            data,
-            self._acl_of(acl),
-            ephemeral=ephemeral,
-            sequential=sequential,
-            container=container,
-            ttl_ms=ttl_ms,
-        )
-        response = await self._ask(op.opcode, op.request.encode(), path, PathResponse.decode)
+        kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
+        acl = self._acl_of(acl)
+        op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
+        ask = partial(self._ask, op.opcode, op.request.encode(), path, PathResponse.decode)
+        response = await (self._with_parents(ask, op, acl) if makepath else ask())
         return self._chroot.to_user(response.path or b"")
+
+    async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
+        outside = Operations(self._carrier, Chroot(""), self._watches)  # The chroot may be missing, too.
+        for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete them again.
+            with suppress(NoNodeError):
+                return await create()
+            await make_parents(outside, (op.request.path or b"").decode(), acl)
+        return await create()
 
     async def create_with_stat(
         self,
@@ -129,22 +143,25 @@ class Operations:
         sequential: bool = False,
         container: bool = False,
         ttl_ms: int | None = None,
+        makepath: bool = False,
     ) -> tuple[str, Stat]:
         """As `create`, with the new znode's Stat. ZooKeeper 3.4 needs a second request for it.
 
         path, stat = await client.create_with_stat("/jobs/job-", sequential=True)
         """
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
-        op = create_operation(self._chroot, path, data, self._acl_of(acl), ttl_ms=ttl_ms, **kinds)
+        acl = self._acl_of(acl)
+        op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
         is_plain, body = op.opcode == Opcode.CREATE, op.request.encode()
+        ask = partial(self._ask, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
         try:
-            response = await self._ask(Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
+            response = await (self._with_parents(ask, op, acl) if makepath else ask())
         except UnimplementedError:
             if not is_plain:
                 raise
         else:
             return self._chroot.to_user(response.path or b""), response.stat
-        created = self._chroot.to_user((await self._ask(op.opcode, body, path, PathResponse.decode)).path or b"")
+        created = await self.create(path, data, acl=acl, ephemeral=ephemeral, sequential=sequential, makepath=makepath)
         stat = await self.exists(created)
         if stat is None:
             raise NoNodeError(created)
@@ -191,29 +208,41 @@ class Operations:
 
         stat = await client.set("/settings", b"fast", version=stat.version)
         """
-        request = SetDataRequest(self._chroot.to_server(path), arguments.data_of(data), version)
+        request = SetDataRequest(
+            self._chroot.to_server(path), arguments.data_of(data), arguments.version_of(version, path)
+        )
         return (await self._ask(Opcode.SET_DATA, request.encode(), path, StatResponse.decode)).stat
 
-    async def delete(self, path: str, *, version: int = -1) -> None:
-        """Delete a znode without children, if it has `version` (-1: any).
+    async def delete(self, path: str, *, version: int = -1, recursive: bool = False) -> None:
+        """Delete a znode, if it has `version` (-1: any). It must have no children, unless `recursive` is set.
 
-        await client.delete("/jobs/job-0000000007")
+            await client.delete("/jobs", recursive=True)
+
+        A recursive delete is not atomic: children go first, and after an error the rest stays. It takes along what
+        other clients create meanwhile, and raises NotEmptyError if they never stop.
         """
-        request = DeleteRequest(self._chroot.to_server(path), version)
-        await self._ask(Opcode.DELETE, request.encode(), path, nothing)
+        arguments.version_of(version, path)
+        if recursive:
+            await SubtreeDeletion(self._carrier, self._chroot, path).run(version)
+        else:
+            await self._ask(Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, nothing)
 
     async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
         """Replace a znode's ACL, if its `aversion` is `version` (-1: any).
 
         await client.set_acl("/settings", OPEN_ACL)
         """
-        request = SetAclRequest(self._chroot.to_server(path), arguments.acl_of(acl, ()), version)
+        request = SetAclRequest(
+            self._chroot.to_server(path), arguments.acl_of(acl, ()), arguments.version_of(version, path)
+        )
         return (await self._ask(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
 
     def transaction(self) -> Transaction:
         """Several writes that happen together or not at all.
 
-        await client.transaction().delete("/todo/7").create("/done/7").commit()
+            await client.transaction().delete("/todo/7").create("/done/7").commit()
+
+        With `async with`, the end of the block commits them, unless the body raises.
         """
         return Transaction(self._carrier, self._chroot, self._acl)
 
@@ -251,6 +280,8 @@ class Operations:
 
         todo, done = await client.children_of(["/todo", "/done"])
         """
+        if isinstance(paths, str):
+            raise TypeError(f"children_of takes a list of paths; for one, call children({paths!r})")
         requests = []
         for path in paths:
             server_path = self._chroot.to_server(path)
@@ -259,7 +290,7 @@ class Operations:
             requests.append(PlannedRequest(Opcode.GET_CHILDREN, body, noted))
         listings: list[list[str] | RequestError] = []
         for path, reply in zip(paths, await self._carrier.request_all(requests), strict=True):
-            error = error_for(reply.code, path) if reply.code else None
+            error = error_for(reply.code, path, Opcode.GET_CHILDREN, self._chroot.prefix) if reply.code else None
             if error is None:
                 listings.append(_names(ChildrenResponse.decode(reply.body).children))
             elif isinstance(error, RequestError):
@@ -407,7 +438,7 @@ class Operations:
     ) -> T:
         reply = await self._carrier.request(opcode, body, on_reply)
         if reply.code != 0:
-            raise error_for(reply.code, path)
+            raise error_for(reply.code, path, opcode, self._chroot.prefix)
         return decode(reply.body)
 
     def _watch_on_success(

@@ -6,14 +6,21 @@ secret, and a private one would keep the next team from creating anything beside
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final, Protocol
 
+from zkstore.client.chroot import Chroot
 from zkstore.model.acl import ADMIN, ALL, CREATE, OPEN_ACL, READ, WRITE, Acl
 
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-
 _SHARED: Final = Acl(READ | CREATE, "world", "anyone")
+
+
+class PathMaker(Protocol):
+    """What is needed of `Operations`, which creates parents by this rule too."""
+
+    _chroot: Chroot
+
+    async def _make_path(self, path: str, acl_for: Callable[[str], tuple[Acl, ...]], container: bool) -> None: ...
 
 
 def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
@@ -29,13 +36,13 @@ def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     return (*(each._replace(perms=ALL) if each in owners else each for each in named), _SHARED)
 
 
-async def make_parents(ops: Operations, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
+async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
     """Create what is missing above `path`, where a znode with `acl` is to be created."""
     shared = acl_of_parents(acl)
     await ops._make_path(path.rpartition("/")[0] or "/", lambda _: shared, container)
 
 
-async def make_within(ops: Operations, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
+async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
     """Create `path`, which is a recipe's `home` or below it. From `home` down the znodes get `acl` itself."""
     shared, length = acl_of_parents(acl), len(ops._chroot.to_server(home).decode())
     await ops._make_path(path, lambda each: shared if len(each) < length else acl, container)

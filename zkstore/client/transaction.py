@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
+from zkstore.client.refusals import error_for
 from zkstore.client.session.frames import Carrier
-from zkstore.errors import BadArgumentsError, ClientError, RequestError, RuntimeInconsistencyError, ZkStoreError
+from zkstore.errors import BadArgumentsError, RuntimeInconsistencyError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.wire.multi import MultiRequest, MultiResponse, Op, Result
@@ -37,14 +38,6 @@ def in_parts(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int) 
         yield part
 
 
-def error_for(code: int, path: str | None) -> ZkStoreError:
-    """The exception for a code in an answer."""
-    kind = RequestError.by_code.get(code)
-    if kind is None:
-        return ClientError(f"the server answered with code {code}" + (f" for {path}" if path else ""))
-    return kind(path)
-
-
 def create_operation(
     chroot: Chroot,
     path: str,
@@ -65,6 +58,7 @@ def create_operation(
     if sequential and path == "/" and chroot.prefix:
         server_path += b"/"  # or the counter would continue the chroot's own name, and the znode stand beside it
     if ttl_ms is not None:
+        arguments.check_ttl_ms(ttl_ms, path)
         mode = CreateMode.TTL_SEQUENTIAL if sequential else CreateMode.TTL
         return Op(Opcode.CREATE_TTL, CreateTtlRequest(server_path, data, acl, mode, ttl_ms))
     if container:
@@ -77,11 +71,14 @@ def create_operation(
 
 
 class Transaction:
-    """Collects writes; `commit` sends them as one. Nothing happens before.
+    """Collects writes; `commit`, or the end of a block without an error, sends them as one. Nothing happens before.
 
-    transaction = client.transaction().check("/settings", version=3)
-    transaction.set("/report", b"done")
-    results = await transaction.commit()
+        async with client.transaction() as transaction:
+            transaction.check("/settings", version=3)
+            transaction.set("/report", b"done")
+
+    Attributes:
+        results: what the last commit has returned.
     """
 
     def __init__(self, session: Carrier, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -90,6 +87,27 @@ class Transaction:
         self._acl = acl
         self._ops: list[Op] = []
         self._paths: list[str] = []
+        self._is_in_block = False
+        self._is_unsent = False
+        self.results: list[str | Stat | None] = []
+
+    async def __aenter__(self) -> Self:
+        self._enter_block()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if kind is None and self._is_unsent:
+                await self.commit()
+        finally:
+            self._leave_block()
+
+    def _enter_block(self) -> None:
+        self._is_in_block = True
+
+    def _leave_block(self) -> None:
+        """Forget the writes, or the end of a lock's block would commit those of a body that has failed."""
+        self._ops, self._paths, self._is_in_block, self._is_unsent = [], [], False, False
 
     def __len__(self) -> int:
         return len(self._ops)
@@ -120,25 +138,37 @@ class Transaction:
 
     def set(self, path: str, data: bytes | None, *, version: int = -1) -> Transaction:
         """Replace a znode's data; the result is its Stat."""
-        request = SetDataRequest(self._chroot.to_server(path), arguments.data_of(data), version)
+        request = SetDataRequest(
+            self._chroot.to_server(path), arguments.data_of(data), arguments.version_of(version, path)
+        )
         return self._add(path, Op(Opcode.SET_DATA, request))
 
     def delete(self, path: str, *, version: int = -1) -> Transaction:
         """Delete a znode; the result is None."""
-        return self._add(path, Op(Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version)))
+        return self._add(
+            path, Op(Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), arguments.version_of(version, path)))
+        )
 
     def check(self, path: str, *, version: int = -1) -> Transaction:
         """Fail the whole unless the znode is there with `version` (-1: with any); the result is None."""
-        return self._add(path, Op(Opcode.CHECK, CheckVersionRequest(self._chroot.to_server(path), version)))
+        return self._add(
+            path,
+            Op(Opcode.CHECK, CheckVersionRequest(self._chroot.to_server(path), arguments.version_of(version, path))),
+        )
 
     async def commit(self) -> list[str | Stat | None]:
         """Do it all; return one result per write, in order.
 
         Raises the RequestError of the first write that could not be done, with a note saying which one; then none was.
         """
-        return self._values(await self._send(tuple(self._ops)), self._paths)
+        ops, paths = tuple(self._ops), tuple(self._paths)
+        values = self._values(await self._send(ops), paths)
+        if self._is_in_block:  # Its end commits only what is added from now on.
+            del self._ops[: len(ops)], self._paths[: len(ops)]
+        return values
 
     async def _send(self, ops: tuple[Op, ...]) -> Sequence[Result]:
+        self._is_unsent = False
         reply = await self._session.request(Opcode.MULTI, MultiRequest(ops).encode())
         if reply.code != 0:
             raise error_for(reply.code, None)
@@ -147,14 +177,18 @@ class Transaction:
     def _values(self, results: Sequence[Result], paths: Sequence[str]) -> list[str | Stat | None]:
         for number, (result, path) in enumerate(zip(results, paths, strict=True)):
             if result.code not in (0, RuntimeInconsistencyError.code):
-                error = error_for(result.code, path)
+                # Another task may have committed meanwhile.
+                opcode = self._ops[number].opcode if number < len(self._ops) else None
+                error = error_for(result.code, path, opcode, self._chroot.prefix)
                 error.add_note(f"write {number + 1} of {len(results)} in a transaction; none of them was done")
                 raise error
-        return [self._value(result) for result in results]
+        self.results = [self._value(result) for result in results]
+        return self.results
 
     def _add(self, path: str, op: Op) -> Transaction:
         self._ops.append(op)
         self._paths.append(path)
+        self._is_unsent = True
         return self
 
     def _value(self, result: Result) -> str | Stat | None:

@@ -582,7 +582,7 @@ async def test_a_refusal_of_the_server_comes_out_as_it_is(stage: Stage) -> None:
         (lambda client: client.lock("/lock", timeout_ms=-1), ConfigError, "timeout_ms=-1"),
         (lambda client: client.lock("/lock", timeout_ms="1"), TypeError, "timeout_ms is a number"),
         (lambda client: client.lock("/lock", naming="go"), ConfigError, "naming='go'"),
-        (lambda client: client.lock("/lock", acl="world"), TypeError, "acl is a list or tuple"),
+        (lambda client: client.lock("/lock", acl="world"), TypeError, "acl is a tuple or list"),
         (lambda client: client.semaphore("/lock", 0), ConfigError, "leases=0"),
         (lambda client: client.semaphore("/lock", 2.5), TypeError, "leases is a whole number"),
     ],

@@ -82,7 +82,7 @@ def adopts_old_znode(patches: Patches) -> None:
                 return stat
         return await original(self, *arguments)
 
-    async def leave_to_expire(self: Session, address: object) -> None:
+    async def leave_to_expire(self: Session, dial: object, address: object) -> None:
         """zkstore's client closes its old session first, which would hide the bug."""
 
     make_prefix = patches.set(lock, "new_prefix", new_prefix)
@@ -188,7 +188,7 @@ def sleeps_through(patches: Patches) -> None:
         original(self)
         self._loop.now = trio.lowlevel.current_clock().current_time
 
-    original = patches.set(Session, "start", start)
+    original = patches.set(Session, "_start", start)
 
 
 @trap("a holder's writes are not guarded", "Kleppmann 2016", {"guarded writes"}, STOPPED)

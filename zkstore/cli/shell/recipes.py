@@ -18,8 +18,9 @@ from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import shapes
 from zkstore.client.recipes.shapes import Participant, Use, VisibleZnodes
+from zkstore.client.refusals import error_for
 from zkstore.client.session.frames import PlannedRequest
-from zkstore.client.transaction import error_for, in_parts
+from zkstore.client.transaction import in_parts
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model.escaping import on_a_line
 from zkstore.model.integers import hex_text

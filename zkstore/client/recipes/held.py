@@ -11,7 +11,8 @@ from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.recipes.steps import seconds_of
-from zkstore.client.transaction import Transaction, error_for
+from zkstore.client.refusals import error_for
+from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
 from zkstore.wire.multi import Op
@@ -166,7 +167,7 @@ class GuardedTransaction(Transaction):
 
     def __init__(self, held: Held) -> None:
         guard = held._term.client.transaction().check(held.znode)
-        super().__init__(guard._session, guard._chroot)
+        super().__init__(guard._session, guard._chroot, guard._acl)
         self._guard = guard._ops[0]
         self._held = held
 

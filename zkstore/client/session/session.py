@@ -248,18 +248,26 @@ class Session:
         if self.is_started or self._ended is not None:
             raise RuntimeError("this client was used before, and a session is not opened again; call connect() again")
         self._connect_timeout_ms = min(connect_timeout_ms, _FOREVER_MS)
-        self._loop = loops.current()
-        self._servers = ServerList(self._addresses, self._dial, self._rng, self._loop, self.spawn)
-        self._log = OutageLog(self._loop.now)
-        self._pid, self.is_started, self._opened_s = os.getpid(), True, self._loop.now()
-        self.spawn(self._run)
-        self.spawn(self._keep_time)
+        self._start()
         if self.waits:
             try:
                 await self.wait_connected_in_time()
             except BaseException:
                 await self.shut_down()
                 raise
+
+    def _start(self) -> None:
+        self._loop = loops.current()
+        self._servers = ServerList(self._addresses, self._dial, self._rng, self._loop, self.spawn)
+        self._log = OutageLog(self._loop.now)
+        self._pid, self.is_started, self._opened_s = os.getpid(), True, self._loop.now()
+        self.spawn(self._run)
+        self.spawn(self._keep_time)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the client is over for good."""
+        return self._ended is not None
 
     @property
     def failure(self) -> str:

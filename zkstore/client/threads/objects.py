@@ -20,7 +20,7 @@ from collections.abc import (
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
-from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, overload
+from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, TypeVarTuple, overload
 
 import anyio
 
@@ -40,6 +40,7 @@ from zkstore.client.recipes.queue import Queue, QueueItem
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.recipes.service_formats import Instance
 from zkstore.client.recipes.setting import LiveSetting
+from zkstore.client.retrying import MAY_PASS, TRIES_MAX, Retries
 from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
@@ -62,9 +63,11 @@ from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callbac
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import Acl
+from zkstore.model.stat import Stat
 from zkstore.wire.opcodes import AddWatchMode
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 P = ParamSpec("P")
 
 _RETURNS_BEFORE_IT_RUNS: Final = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
@@ -73,7 +76,7 @@ _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None
 
 
 class BlockingTransaction(Twin[Transaction]):
-    """A `Transaction` for threads: `client.transaction().delete("/old").create("/new").commit()`."""
+    """A `Transaction` for threads: `with client.transaction() as both: both.delete("/old").create("/new")`."""
 
     _may_move = False  # It would lose the writes that it has.
 
@@ -83,6 +86,17 @@ class BlockingTransaction(Twin[Transaction]):
     delete = chains(Transaction.delete)
     check = chains(Transaction.check)
     commit = waits(Transaction.commit)
+    results = Shown[list[str | Stat | None]]()
+
+    def __enter__(self) -> Self:
+        self._loop.look(self._inner._enter_block)
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None:
+            self._call(partial(self._inner.__aexit__, None))
+        else:
+            self._loop.look(self._inner._leave_block)
 
 
 class BlockingHistory(Twin[History]):
@@ -623,6 +637,17 @@ class BlockingClient(Twin[Client]):
         self.close()
 
     time_limit = staticmethod(time_limit)
+
+    @like(Client.retry)
+    def retry(self, function: Callable[[*Ts], T], /, *args: *Ts, tries_max: int | None = TRIES_MAX) -> T:
+        retries = Retries(function, tries_max)
+        check_callback(function)
+        while True:
+            try:
+                return function(*args)
+            except MAY_PASS as error:
+                pause_s = retries.pause_s(error, has_client_ended=self._inner._session.has_ended)
+            self._call(partial(anyio.sleep, pause_s))  # in the loop, so that a time limit or `close` ends it
 
     state = Shown[SessionState]()
     acl = Shown[tuple[Acl, ...]]()

@@ -1,0 +1,54 @@
+"""The exception for a code in a reply, with the mistake that usually leads to it. A server sends only the code."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.errors import (
+    BadVersionError,
+    ClientError,
+    InvalidAclError,
+    NoAuthError,
+    NoChildrenForEphemeralsError,
+    NoNodeError,
+    NotEmptyError,
+    RequestError,
+    UnimplementedError,
+    ZkStoreError,
+)
+from zkstore.wire.opcodes import Opcode
+
+_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
+
+_REASONS: Final = {
+    BadVersionError.code: "it has another version by now; read it again",
+    NotEmptyError.code: "it has children; delete those first, as delete(path, recursive=True) does",
+    NoChildrenForEphemeralsError.code: "its parent is ephemeral",
+    InvalidAclError.code: "the ACL is empty, has an unknown scheme or a malformed id, or says `auth` before a log-in",
+}
+
+
+def error_for(code: int, path: str | None, opcode: int | None = None, chroot: str = "") -> ZkStoreError:
+    """`path` is the user's. With the request's `opcode`, the message gives the reason."""
+    kind = RequestError.by_code.get(code)
+    if kind is None:
+        return ClientError(f"the server answered with code {code}" + (f" for {path}" if path else ""))
+    return kind(path, reason="" if opcode is None or path is None else _reason(code, path, opcode, chroot))
+
+
+def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
+    parent = path.rpartition("/")[0] or "/"
+    if code == NoNodeError.code:
+        missing = parent if opcode in _CREATES else path
+        if missing == "/" and chroot:
+            return f'the chroot {chroot} does not exist; ensure_path("/") creates it'
+        within = f" below the chroot {chroot}, or the chroot is missing" if chroot else ""
+        if opcode in _CREATES:
+            return f"its parent {parent} does not exist{within}; create that first, as create(makepath=True) does"
+        return within and f"it does not exist{within}"
+    if code == NoAuthError.code:
+        whose = f"the ACL of its parent {parent}" if opcode in _CREATES or opcode == Opcode.DELETE else "its ACL"
+        return f"{whose} does not allow this to the client; check its log-in"
+    if code == UnimplementedError.code and opcode == Opcode.CREATE_TTL:
+        return "a TTL needs a server from 3.5 on, with extendedTypesEnabled=true"
+    return _REASONS.get(code, "")

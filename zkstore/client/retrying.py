@@ -1,0 +1,54 @@
+"""Which errors may pass by themselves, and how long `retry` pauses after one."""
+
+from __future__ import annotations
+
+import random
+from typing import Final
+
+from zkstore.client import arguments
+from zkstore.errors import (
+    ConnectionLossError,
+    NotReadOnlyError,
+    SessionExpiredError,
+    SessionLostError,
+    SessionMovedError,
+    SystemFailureError,
+    ThrottledOpError,
+)
+
+REFUSED_FOR_NOW: Final = (
+    NotReadOnlyError,
+    SessionExpiredError,
+    SessionMovedError,
+    SystemFailureError,
+    ThrottledOpError,
+)
+MAY_PASS: Final = (ConnectionLossError, SessionLostError, *REFUSED_FOR_NOW)
+
+TRIES_MAX: Final = 10
+
+_PAUSE_S_MIN: Final = 0.05
+_PAUSE_S_MAX: Final = 2.0
+
+
+class Retries:
+    """The tries of one call of `retry`."""
+
+    def __init__(self, function: object, tries_max: int | None) -> None:
+        if not callable(function):
+            raise TypeError(f"give the function and its arguments, as retry(client.get, '/a'); not {function!r}")
+        if tries_max is not None:
+            arguments.check_count("tries_max", tries_max)
+        self._tries_max = tries_max
+        self._tries = 0
+
+    def pause_s(self, error: Exception, *, has_client_ended: bool) -> float:
+        """How long to wait after a try that has failed. Raises `error` if there is to be no other."""
+        self._tries += 1
+        if has_client_ended:
+            raise error
+        if self._tries == self._tries_max:
+            error.add_note(f"this was the last of {self._tries} tries")
+            raise error
+        longest_s = min(_PAUSE_S_MAX, _PAUSE_S_MIN * 2.0 ** min(self._tries - 1, 10))
+        return random.uniform(longest_s / 2, longest_s)
