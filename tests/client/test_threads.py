@@ -309,7 +309,7 @@ def test_a_waiter_that_gives_up_leaves_the_line(client: BlockingClient, servers:
             pass
         with pytest.raises(TimeoutError), other.time_limit(30), other.lock("/lock"):
             pass
-        assert len(other.children("/lock")) == 1
+        wait_until(lambda: len(other.children("/lock")) == 1)
 
 
 def test_a_thread_learns_in_every_way_that_its_lock_is_lost(client: BlockingClient, real: Server) -> None:

@@ -126,12 +126,16 @@ def test_a_forked_child_neither_holds_nor_releases_the_parents_lock(run: Any) ->
         client = connect()
         lock, watch, states = client.lock("/lock", timeout_ms=0), client.add_watch("/"), client.states()
         writes = client.transaction().create("/written")
+        import logging.handlers
+        logging.getLogger().addHandler(logged := logging.handlers.BufferingHandler(100))
+        client.states().on_each(str)
         try:
             with lock as held:
                 if os.fork() == 0:
                     assert held.is_lost and held.wait_lost() and held.time_left_s == 0 and held.fence > 0
                     assert raises(LockLostError, held.check) and raises(LockLostError, held.transaction)
                     assert raises(LockTimeoutError, lock.__enter__)
+                    assert "stays with the parent" in logged.buffer[0].getMessage()
                     for use in (watch.receive, states.receive, writes.commit):
                         assert "belongs to the parent" in raises(RuntimeError, use)
                 else:

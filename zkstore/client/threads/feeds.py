@@ -10,8 +10,16 @@ from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
 from typing import Final, Generic, Self, TypeVar
 
-from zkstore.client.threads.loop import LoopJob, LoopThread, Reference
-from zkstore.client.threads.waiting import Mutex, ThreadBell, call_back, check_callback, deadline_in, in_thread
+from zkstore.client.threads.loop import CLEAN_UP_S_MAX, LoopJob, LoopThread, Reference
+from zkstore.client.threads.waiting import (
+    Mutex,
+    ThreadBell,
+    call_back,
+    check_callback,
+    deadline_in,
+    in_thread,
+    time_limit,
+)
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError
 from zkstore.limits import WATCH_EVENTS_MAX
@@ -177,8 +185,10 @@ class BlockingIterator(BlockingFeed[T]):
             self._loop.cancel(job)
             raise EOFError(_ENDED)
         if not job.done.wait(deadline):
-            self._loop.look(bool)  # The loop gets one turn, so that a timeout of 0 finds an item that is there.
-            self._loop.look(bool)
+            # The loop gets one turn, so that a timeout of 0 finds an item that is there.
+            with time_limit(CLEAN_UP_S_MAX * 1000):
+                self._loop.look(bool)
+                self._loop.look(bool)
             if not job.done.is_set:
                 raise TimeoutError(_NOTHING_CAME)
         self._next = None
@@ -223,6 +233,9 @@ class BlockingIterator(BlockingFeed[T]):
                     log.warning("the callback %r gets nothing more: %s", callback, error)
             except Exception:
                 log.exception("the callback %r gets nothing more", callback)
+            finally:
+                self._loop.followers.remove(callback)
 
+        self._loop.followers.append(callback)
         in_thread(follow)
         return self

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import logging
 import os
 import sys
@@ -13,7 +12,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context
-from functools import cache, partial
+from functools import partial
 from time import monotonic
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
@@ -21,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import anyio
 
 from zkstore.client.session.frames import CLOSE_S_MAX
-from zkstore.client.threads import green
+from zkstore.client.threads import exits, green
 from zkstore.client.threads.private_loop import PrivateLoop
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
@@ -38,6 +37,9 @@ CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
 _TURN_S: Final = 1.0
 """How long the loop has for what asks no server, even when the caller's time limit has passed."""
 
+_LATE_S: Final = 0.1
+"""How long a thread whose time limit has passed still waits for the loop to take its attempt back."""
+
 _CLOSED: Final = "the client is closed"
 
 T = TypeVar("T")
@@ -46,6 +48,10 @@ log = logging.getLogger("zkstore.client")
 
 _running: set[LoopThread] = set()
 """A forked child keeps its parent's here for good: collecting their tasks would run clean-up on the parent's socket."""
+
+
+def _clean_up_deadline() -> float:
+    return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, monotonic() + _LATE_S)
 
 
 class ParentsLockError(LockLostError, RuntimeError):
@@ -100,6 +106,7 @@ class LoopThread:
     Attributes:
         end: why calls fail once the thread has ended.
         watches: they fail if the thread dies.
+        followers: the callbacks of `on_each` that still get items.
         opened_at_s: when it began to connect, by `monotonic`.
     """
 
@@ -107,6 +114,7 @@ class LoopThread:
         self.client = client
         self.end = _CLOSED
         self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
+        self.followers: list[Callable[..., object]] = []
         self.opened_at_s = 0.0
         self._pid = 0  # while the thread runs
         self._loop: PrivateLoop | None = None
@@ -146,7 +154,7 @@ class LoopThread:
             raise RuntimeError("this client was opened before; call connect_blocking() again for a new session")
         self._root = OpenBlock(self, manager, keeps_client=False)
         self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), monotonic()
-        _close_at_exit_of_worker(self._pid)
+        exits.call_at_exit_of_worker(_close_all, self._pid)
         _running.add(self)
         try:
             self._thread = green.start_native_thread(self._run, "zkstore client")
@@ -157,7 +165,8 @@ class LoopThread:
         try:
             self._root.enter(deadline)
         except BaseException:
-            self.close()
+            self._root.ask_to_leave(is_failed=True)
+            self._join(_clean_up_deadline())
             raise
 
     def close(self) -> None:
@@ -338,7 +347,7 @@ class OpenBlock(Generic[T]):
         self.loop.start(self._job)
 
     def enter(self, deadline: float | None) -> T:
-        """Wait until the block is entered. If this raises, the caller has to `leave`."""
+        """Wait until the block is entered. If this raises, the caller has to `give_up`."""
         self.begin()
         if not self.settled.wait(deadline):
             raise TimeoutError("the time limit passed while waiting")
@@ -368,6 +377,13 @@ class OpenBlock(Generic[T]):
         self._reference = None
         if not is_failed:
             self._job.result()
+
+    def give_up(self) -> None:
+        """Leave nothing of an attempt to enter. Past the time limit, the loop finishes that on its own."""
+        self.ask_to_leave(is_failed=True)
+        if not self.loop.is_inherited:
+            self._job.done.wait(_clean_up_deadline())
+        self._reference = None
 
     def ask_to_leave(self, *, is_failed: bool) -> None:
         def in_loop() -> None:
@@ -407,10 +423,6 @@ class OpenBlock(Generic[T]):
         self.settled.set()
 
 
-# --- the end of the process -------------------------------------------------------------------------
-
-
-@atexit.register
 def _close_all() -> None:
     """Close the sessions that are still open, so that others need not wait for them to expire."""
     deadline = monotonic() + CLEAN_UP_S_MAX
@@ -422,43 +434,4 @@ def _close_all() -> None:
         loop._join(deadline)
 
 
-def _close_all_after_other_threads() -> None:
-    """For an exit that comes before Python has waited for the program's threads, which may still use a client."""
-
-    def others() -> list[threading.Thread]:
-        ours = threading.main_thread(), threading.current_thread()
-        alive = (each for each in threading.enumerate() if each.is_alive() and not each.daemon and each not in ours)
-        return [each for each in alive if not each.name.startswith("zkstore ")]
-
-    def close_last() -> None:
-        while threads := others():
-            threads[0].join()
-        _close_all()
-
-    if others():
-        threading.Thread(target=close_last, name="zkstore exit").start()
-    else:
-        _close_all()
-
-
-@cache
-def _close_at_exit_of_worker(pid: int) -> None:
-    """The workers of Celery's prefork pool and of multiprocessing end without running `atexit`."""
-    signals, billiard = sys.modules.get("celery.signals"), sys.modules.get("billiard.process")
-    # Only in the worker, so that it comes after the handlers that the program has connected at import.
-    if signals is not None and billiard is not None and billiard.current_process().name != "MainProcess":
-        signals.worker_process_shutdown.connect(lambda **_: _close_all(), weak=False)
-    if (util := sys.modules.get("multiprocessing.util")) is None:
-        return
-
-    def register(_: object = None) -> None:
-        util.Finalize(None, _close_all_after_other_threads, exitpriority=-1000)  # after the program's own
-
-    if sys.modules["multiprocessing.process"].parent_process() is not None:
-        register()
-    else:  # This may be a worker that still imports the program. It forgets its finalizers after that.
-        util.register_after_fork(_close_all, register)
-
-
-if not green.may_start_daemons():  # Python would wait for the client's thread before it runs `atexit`.
-    threading._register_atexit(_close_all_after_other_threads)  # type: ignore[attr-defined]
+exits.call_at_exit(_close_all)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 import random
 import threading
 from collections.abc import (
@@ -71,6 +72,8 @@ Ts = TypeVarTuple("Ts")
 P = ParamSpec("P")
 
 _RETURNS_BEFORE_IT_RUNS: Final = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+
+log = logging.getLogger("zkstore.client")
 
 _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None)
 
@@ -628,6 +631,8 @@ class BlockingClient(Twin[Client]):
         else:
             twin._home.open(twin._object, None)
             twin._object._session.waits, twin._is_opened_by_fork = parents.waits, True
+            for callback in self._home.followers:
+                log.warning("the callback %r stays with the parent process; call on_each again after a fork", callback)
         return twin
 
     def __enter__(self) -> Self:

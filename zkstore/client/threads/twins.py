@@ -132,8 +132,8 @@ class BlockTwin(Twin[A]):
         try:
             twin = wrap(block.enter(deadline_in(None)), block)
             self._entries.append(entry)
-        except BaseException:  # After Ctrl-C or a time limit, nothing of the attempt may be left.
-            block.leave(is_failed=True)
+        except BaseException:  # such as Ctrl-C
+            block.give_up()
             raise
         return twin
 
@@ -185,8 +185,8 @@ class OwnBlockTwin(Twin[A]):
             else:
                 block.begin()
                 self._wait_while_hopeful(block)
-        except BaseException:  # After Ctrl-C or a time limit, nothing of the attempt may be left.
-            block.leave(is_failed=True)
+        except BaseException:  # such as Ctrl-C
+            block.give_up()
             raise
         self._block, block.unattended = block, repr(self)
         return self
