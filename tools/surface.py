@@ -52,6 +52,8 @@ _FLAG: Final = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
 _MARKS: Final[dict[object, str]] = {Parameter.KEYWORD_ONLY: "*", Parameter.VAR_KEYWORD: "**"}
 _TOOLS: Final = Path(__file__).parent
 _PROGRAM: Final = re.compile(r"^def main\(", re.MULTILINE)
+_EXTENSION_LABELS: Final = {f"zk_{state}_zkstore_extension" for state in ExtensionState}
+"""Which of these a server shows depends on its installation, not on its release."""
 
 _EXAMPLES: Final = (
     *(f"inspect DATA {question} --json" for question in ("summary", "sessions", "verify", "top", "log --limit 0")),
@@ -216,11 +218,8 @@ def fields(sample: Path) -> dict[str, list[str] | None]:
                 said = _said(partial(zkstore, command))
                 found[example] = sorted(set(_paths(_values(said))))
             for word in _WORDS:
-                found[word] = sorted(set(_LABEL.findall(_answer(server.port, word))))
-    # Which of these a server shows depends on its installation, not on its release.
-    states = {f"zk_{state}_zkstore_extension" for state in ExtensionState}
-    if not states.isdisjoint(found["mntr"]):
-        found["mntr"] = sorted(states.union(found["mntr"]))
+                labels = set(_LABEL.findall(_answer(server.port, word)))
+                found[word] = sorted(labels | _EXTENSION_LABELS if labels & _EXTENSION_LABELS else labels)
     return found
 
 
