@@ -393,7 +393,8 @@ def claim(name: str) -> Callable[[], object] | None:
 def _claim_by_file(name: str) -> Callable[[], object] | None:
     import tempfile  # Takes some milliseconds, which most commands need not wait for.
 
-    path = Path(tempfile.gettempdir(), name.replace(" ", "-"))
+    folder = "/tmp" if os.access("/tmp", os.W_OK) else tempfile.gettempdir()  # TMPDIR differs between processes.
+    path = Path(folder, name.replace(" ", "-"))
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     except PermissionError:  # It is another user's.

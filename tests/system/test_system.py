@@ -7,7 +7,6 @@ import os
 import resource
 import select
 import socket
-import tempfile
 import time
 from contextlib import closing
 from pathlib import Path
@@ -119,15 +118,14 @@ def test_a_server_may_listen_at_a_held_port() -> None:
     port.release()
 
 
-def test_a_name_has_one_holder_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    name = f"zkstore test {os.urandom(8).hex()}"
+def test_a_name_has_one_holder_and_leaves_nothing() -> None:
+    name = f"zkstore-test-{os.urandom(8).hex()}"
     for _ in range(2):
         give_back = system.claim(name)
         assert give_back is not None
         assert system.claim(name) is None
         give_back()
-    assert list(tmp_path.iterdir()) == []
+    assert not Path("/tmp", name).exists()
 
 
 def test_nobody_is_told_that_nothing_listens_where_that_is_unknown() -> None:
