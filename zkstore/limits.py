@@ -52,7 +52,9 @@ CONNECTIONS_PARTS_MAX: Final = 16
 
 CONNECTION_BYTES: Final = 4 << 10
 TLS_CONNECTION_BYTES: Final = 64 << 10
-"""What an idle connection counts as, with its session. OpenSSL keeps buffers of its own."""
+INNER_CONNECTION_BYTES: Final = 128 << 10
+"""What an idle connection counts as, with its session. OpenSSL keeps buffers of its own, and the page keeps a whole
+client in the server's process for each visitor that writes."""
 
 RESERVE_PARTS: Final = 32
 RESERVE_BYTES_MAX: Final = 32 << 20

@@ -13,6 +13,7 @@ import pytest
 from tests.storage.test_checkpoint import changed, record
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
+from zkstore.replica import connection_memory
 from zkstore.server import memory
 
 
@@ -201,7 +202,8 @@ def test_what_may_be_under_way_at_the_last_accepted_write_fits_below_the_systems
     last = memory.Budget().judge(tree, mark, limit, system)
     assert not last.is_tight
     assert memory.Budget().judge(tree, mark + 1, limit, system).is_tight
-    assert system * 3 // 4 < mark <= system - last.batch_bytes_max - 6 * last.outstanding_bytes_max
+    under_way = last.batch_bytes_max + 6 * last.outstanding_bytes_max + connection_memory.least_bytes(limit)
+    assert system * 2 // 3 < mark <= system - under_way
 
 
 def test_the_setting_is_a_limit_like_a_containers(monkeypatch: pytest.MonkeyPatch) -> None:

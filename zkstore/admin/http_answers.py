@@ -88,6 +88,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             """Switch to the routes of the recovered server."""
             page = page_opening.of_server(service)
             server.routes, server.token = _routes(service.view, page.routes), service.token
+            server.lender = service.replica.memory
             nursery.start_soon(page.run)
 
         nursery.start_soon(server.run, listeners)

@@ -277,6 +277,7 @@ class _Network(NamedTuple):
 
 
 _DECIMAL: Final = re.compile(r"\+?[0-9]{1,9}")  # As Java reads numbers: a sign in front is fine.
+_IP_LETTERS_MAX: Final = 100  # No address is that long, and the cache would keep a text that is refused, too.
 _IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and peers' addresses; a miss costs microseconds
 
 
@@ -313,7 +314,7 @@ def _ipv6_number(address: str) -> int | None:
 
 
 def _is_network(acl_id: str) -> bool:
-    return _network(acl_id) is not None
+    return len(acl_id) <= _IP_LETTERS_MAX and _network(acl_id) is not None
 
 
 def _is_in_network(identity_id: str, acl_id: str) -> bool:

@@ -437,7 +437,7 @@ class ClientPort:
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 accepted.close()
                 continue
-            self._open(accepted, host, port, encryption)
+            self._open(accepted, host, port, encryption, _fixed_bytes(encryption))
 
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
         """Serve a client in this process on behalf of a caller at `peer`.
@@ -448,17 +448,20 @@ class ClientPort:
         if self._epoll.closed:
             connected.close()
             raise ConnectionRefusedError("the server has stopped")
-        self._open(connected, *peer, Encryption.NONE)
+        if (refusal := self._replica.memory.refusal(limits.INNER_CONNECTION_BYTES)) is not None:
+            connected.close()
+            raise ConnectionRefusedError(refusal)
+        self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
         conversation = self.connections[connected.fileno()].conversation
         conversation.is_vouched_for = True
         identify(self._replica, conversation, identities)
 
-    def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption) -> None:
+    def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
         accepted.setblocking(False)
         if accepted.family != socket.AF_UNIX:
             with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
                 accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        conversation = self._replica.converse((host, port), _fixed_bytes(encryption))
+        conversation = self._replica.converse((host, port), fixed_bytes)
         connection = Connection(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"

@@ -21,6 +21,7 @@ _LOOK_EVERY_S: Final = 0.05
 _HEAD: Final = Struct(">iiii")  # a frame's length, xid, opcode, and the length of its path
 _WITHOUT_PATH: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ, Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
 _NAMESPACES_MAX: Final = 100
+_NAME_BYTES_MAX: Final = 1_000
 _FRAMES_MAX: Final = 4  # of one client, looked at in one turn
 
 OTHERS: Final = "/"
@@ -123,7 +124,7 @@ class Traffic:
         path = data[start : start + path_length]
         if opcode in _WITHOUT_PATH or len(path) != path_length or path[:1] != b"/":
             return
-        name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
+        name = path[1:].partition(b"/")[0][:_NAME_BYTES_MAX].decode("utf-8", "replace")
         if opcode in WRITES:
             by_name, size = self.written_bytes, length
         else:

@@ -23,6 +23,7 @@ from zkstore.page.visitors import Visitor
 
 _LOOKS_A_SECOND: Final = 5
 WATCHED_MAX: Final = 2000
+_WATCHED_BYTES_MAX: Final = 128 << 10  # of their paths, which stay in memory while the page is open
 
 Known = Sequence[Any] | None
 """czxid, mzxid, pzxid and the version of the ACL, as a page has read them; None for a znode that was not there."""
@@ -62,8 +63,11 @@ class Stream:
         self._late = dict(self._changes())
         tree = self._reader.trees.now()
         records: dict[bytes, bytes | None] = {}
+        size = 0
         for path_, known in list(shown.items())[:WATCHED_MAX]:
             path = path_.encode("utf-8", "replace")
+            if (size := size + len(path)) > _WATCHED_BYTES_MAX:
+                break
             records[path] = record = tree.get(path)
             if (now := values.mark(record)) != known:
                 self._late[path] = _difference(known, now)

@@ -12,7 +12,7 @@ from zkstore.errors import AuthFailedError
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl, has_super
 from zkstore.model.record import TTL_MS_MAX
-from zkstore.net.http import json_text, owner_link
+from zkstore.net.http import json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.page import parameters, undo_review, writing
@@ -21,6 +21,7 @@ from zkstore.page.visitors import LogIn
 from zkstore.page.writing import ConflictError
 
 _BYTES_MAX: Final = {"import": writing.IMPORTED_BYTES_MAX}
+_IMPORTED_ZNODE_BYTES: Final = 1_500  # as a line, a record and a step of the plan
 _WRONG_PASSWORD_S: Final = 0.5
 _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
@@ -161,7 +162,9 @@ class Orders:
         target = self._path_of({"path": parameters.demanded(request, "path")})
         client, visitor = await self._page.client(request)  # first, so that a stranger cannot send a long body
         with self._page.at_work(client):
-            count, warnings = await writing.bring_in(client, await request.read(), target, self._page.frame_bytes_max)
+            file = await request.read()
+            memory.borrow((_IMPORTED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
+            count, warnings = await writing.bring_in(client, file, target, self._page.frame_bytes_max)
         return self._done(request, visitor, {"count": count}, warnings)
 
     def _path_of(self, given: Mapping[str, Any], name: str = "path") -> str:

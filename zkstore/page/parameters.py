@@ -15,12 +15,13 @@ from zkstore.model import paths
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import INT32_MAX, INT32_MIN, long_of, whole_of
-from zkstore.net.http import json_text
+from zkstore.net.http import json_text, memory
 from zkstore.net.http.messages import Request
 from zkstore.page.live import Known
 from zkstore.page.values import PERMISSIONS
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_VALUE_BYTES: Final = 64  # Two letters of JSON become an object of this size.
 _FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
 
 # --- a whole request ------------------------------------------------------------------------------
@@ -29,6 +30,7 @@ _FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
 async def body(request: Request) -> dict[str, Any]:
     """The JSON object that was sent."""
     sent = await request.read()
+    memory.borrow(_VALUE_BYTES * sum(map(sent.count, b",[{")))
     try:
         found = json_text.parsed(sent or b"{}")
     except ValueError as error:

@@ -16,7 +16,7 @@ from zkstore import version
 from zkstore.exchange import jsonlines
 from zkstore.model import acl as acls
 from zkstore.model import zxid as zxids
-from zkstore.net.http import events, json_text, owner_link
+from zkstore.net.http import events, json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.page import (
@@ -36,6 +36,7 @@ from zkstore.page.page import AS_OWNER, Page, answering
 _ROWS: Final = 200
 _TXNS: Final = 50
 _EXPORTED_MAX: Final = 50_000
+_ROW_BYTES: Final = 150  # Its path and record are the tree's own.
 _STREAMS_MAX: Final = 1000
 
 
@@ -198,6 +199,7 @@ class Questions:
         rows, is_whole, zxid = await self._page.read(
             lambda: reading.subtree(reader, path, at, _EXPORTED_MAX), is_past=bool(at)
         )
+        memory.borrow(_ROW_BYTES * len(rows))
         rest = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
         headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", rest)}
         head = {"format": jsonlines.FORMAT, "version": jsonlines.version_of(rows), "zxid": zxids.text(zxid)}

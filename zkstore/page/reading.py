@@ -15,9 +15,12 @@ from zkstore.page import values
 from zkstore.past.asker import HistoryAsker
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import Trees
+from zkstore.server import memory
 
 ROWS_MAX: Final = 1000
 FOUND_MAX: Final = 500
+_LONG_BYTES: Final = 16 << 10
+_ROWS_A_LOOK: Final = 256
 _AROUND: Final = 60
 
 
@@ -126,11 +129,14 @@ def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Sub
     """What the reader sees of a subtree. Raises StorageError where it is more than `count_max`."""
     tree = reader.trees.at(moment)
     reader.record(tree, path)
-    found = []
+    found: list[tuple[bytes, bytes]] = []
     is_whole = True
     parents: dict[bytes, bool] = {}
+    demand_room = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
     for rows in tree.slices(path):
-        for each, _ in rows:
+        for each, stored in rows:
+            if len(stored) > _LONG_BYTES or not len(found) % _ROWS_A_LOOK:
+                demand_room()
             try:
                 record = reader.record(tree, each)
             except NoNodeError:

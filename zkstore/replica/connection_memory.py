@@ -47,17 +47,18 @@ class ConnectionMemory:
 
     Attributes:
         bytes_max: what they may hold together; None until the server has called `limit`.
+        lent_bytes: what HTTP requests have borrowed, which no closed connection would bring back.
         counted_bytes: what they hold at most; some of it may have been freed since.
     """
 
     __slots__ = (
-        "_counted", "_largest_bytes", "_lasting_bytes_max", "_margin_bytes", "_notice_due_ms", "_recount_due_ms",
-        "_replica", "bytes_max", "counted_bytes",
+        "_counted", "_fixed_bytes", "_largest_bytes", "_lasting_bytes_max", "_margin_bytes", "_notice_due_ms",
+        "_recount_due_ms", "_replica", "bytes_max", "counted_bytes", "lent_bytes",
     )  # fmt: skip
 
     def __init__(self, replica: Weighed) -> None:
         self.bytes_max: int | None = None
-        self.counted_bytes = 0
+        self.counted_bytes = self.lent_bytes = self._fixed_bytes = 0
         self._replica = replica
         self._counted: dict[Conversation, int] = {}
         self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
@@ -65,8 +66,9 @@ class ConnectionMemory:
 
     def limit(self, server_bytes_max: int, room_bytes: int) -> None:
         """Set the limit from the server's. `room_bytes` are left until the tree may not grow; below 0 past that."""
-        least = min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, limits.UNSENT_BYTES_MAX * 2)
+        least = least_bytes(server_bytes_max)
         most = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
+        room_bytes -= self.lent_bytes
         is_first = self.bytes_max is None
         if is_first or (room_bytes < most and self._is_recount_due()):
             self.bytes_max = most
@@ -78,18 +80,35 @@ class ConnectionMemory:
 
     def refusal(self, fixed_bytes: int) -> str | None:
         """Why no further connection fits, that needs so much while it is idle; None if it does."""
-        if self.bytes_max is None or (len(self._counted) + 1) * fixed_bytes <= self._lasting_bytes_max:
+        if self.bytes_max is None or self._fixed_bytes + fixed_bytes <= self._lasting_bytes_max:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
     def enter(self, conversation: Conversation) -> None:
         """Count a new connection."""
         self._counted[conversation] = 0
+        self._fixed_bytes += conversation.fixed_bytes
         self.count(conversation)
 
     def forget(self, conversation: Conversation) -> None:
         """Stop counting a connection whose socket is closed."""
-        self.counted_bytes -= self._counted.pop(conversation, 0)
+        if conversation in self._counted:
+            self.counted_bytes -= self._counted.pop(conversation)
+            self._fixed_bytes -= conversation.fixed_bytes
+
+    def lend(self, size: int) -> bool:
+        """Whether an HTTP request may take so much more, until `take_back`."""
+        if self.bytes_max is not None:
+            if self.counted_bytes + self.lent_bytes + size > self.bytes_max and self._is_recount_due():
+                self._recount()
+            if self.lent_bytes + size > min(self._lasting_bytes_max, self.bytes_max - self.counted_bytes):
+                return False
+        self.lent_bytes += size
+        return True
+
+    def take_back(self, size: int) -> None:
+        """So much of what was lent is free again."""
+        self.lent_bytes -= size
 
     @property
     def unsent_bytes_max(self) -> int:
@@ -102,7 +121,8 @@ class ConnectionMemory:
             conversation.unsent_bytes_max = self.unsent_bytes_max
         elif conversation in self._counted:
             held = self._weigh(conversation)
-            self._book(conversation, held, held // _SLACK_PARTS)
+            spare = self._lasting_bytes_max - self.counted_bytes
+            self._book(conversation, held, max(conversation.queued_bytes, min(held, spare)) // _SLACK_PARTS)
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
@@ -118,7 +138,6 @@ class ConnectionMemory:
         if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
             self._recount()
         if self.counted_bytes + size > most and held + size > max(_LITTLE_BYTES, self._largest_bytes // 2):
-            conversation.unsent_bytes_max = 0  # Its next request comes here again.
             self._tell_of_refusal(conversation, held, size)
             return False
         if self.counted_bytes + size > self.bytes_max:
@@ -195,6 +214,11 @@ class ConnectionMemory:
                 f"memory: a watch, mirror or long answer is refused to {host}:{port}, which holds {held} bytes and asks"
                 f" for {size} more; all connections hold {self.counted_bytes} of {self.bytes_max}"
             )
+
+
+def least_bytes(server_bytes_max: int) -> int:
+    """What connections may hold however full the tree is. Two clients that do not read fit into the most."""
+    return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
 def _sent_bytes(conversation: Conversation) -> int:

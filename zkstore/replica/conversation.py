@@ -87,6 +87,7 @@ class Conversation:
         "_leave",
         "_memory",
         "_ready",
+        "_was_refused",
         "deferred_bytes",
         "end_reason",
         "established_ms",
@@ -136,6 +137,7 @@ class Conversation:
         self._ready = ready
         self._leave = leave
         self._memory = memory
+        self._was_refused = False  # Then it is asked each time: else it could creep on by the slack of each count.
         self.fixed_bytes = fixed_bytes
         self.sasl: SaslLogIn | None = None
         self.inbox = b""
@@ -200,7 +202,9 @@ class Conversation:
     def may_take(self, size: int, *, is_lasting: bool = True) -> bool:
         """Whether there is memory for something that can be refused. An answer does not last; a watch does."""
         self.unsent_bytes_max -= size
-        return self.queued_bytes <= self.unsent_bytes_max or self._memory.grant(self, size, is_lasting=is_lasting)
+        if self.queued_bytes > self.unsent_bytes_max or self._was_refused:
+            self._was_refused = not self._memory.grant(self, size, is_lasting=is_lasting)
+        return not self._was_refused
 
     # --- bytes out --------------------------------------------------------------------------------
 

@@ -33,6 +33,8 @@ POINTER_BYTES: Final = 8
 """What a walk takes for each child of the znode that it is at."""
 _ROWS_BYTES: Final = 64 << 10
 _SLICE: Final = 64
+_SHORT_ENTRIES_MAX: Final = 32
+_SHORT_LETTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10
 _SAVED_BYTES: Final = 200  # beside path and record
 
@@ -82,12 +84,21 @@ def _parts(txn: Sequence[Any]) -> Sequence[Sequence[Any]]:
 def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
     """The ACL that a create or a setACL gives its znode."""
     entries = part[5 if part[0] == kinds.SET_ACL else 6]
-    return OPEN_ACL if entries is None else _shared_acl(entries)
+    if entries is None:
+        return OPEN_ACL
+    return _shared_acl(entries) if is_short(entries) else _acl_of(entries)
 
 
-@lru_cache(64)
-def _shared_acl(entries: kinds.AclEntries) -> tuple[Acl, ...]:
+def is_short(entries: kinds.AclEntries) -> bool:
+    """Whether a cache may keep an ACL, which it does also after the znode is gone."""
+    return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(entry[2]) for entry in entries]) <= _SHORT_LETTERS_MAX
+
+
+def _acl_of(entries: kinds.AclEntries) -> tuple[Acl, ...]:
     return tuple(Acl(*entry) for entry in entries)
+
+
+_shared_acl: Final = lru_cache(64)(_acl_of)
 
 
 class Telling:

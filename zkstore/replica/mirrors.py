@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from hmac import compare_digest
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -106,8 +106,7 @@ class Feed:
         """Go by the identities that the connection has now."""
         self.identities = self.conversation.identities
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
-        allows = partial(replica.allows, permission=acls.READ, identities=self.identities)
-        self.may_read = lru_cache(_ACLS_KEPT)(allows)
+        self.may_read = partial(_may_read, replica, self.identities, {})
 
     @property
     def weight_bytes(self) -> int:
@@ -395,6 +394,19 @@ class Mirrors:
                 feed.send(Status.PARTIAL, item)
             else:
                 feed.send(Status.BEHIND if queue or feed.is_overrun else Status.CURRENT, item, self.key)
+
+
+def _may_read(
+    replica: Mirrored, identities: tuple[Identity, ...], verdicts: dict[tuple[Acl, ...], bool], acl: tuple[Acl, ...]
+) -> bool:
+    verdict = verdicts.get(acl)
+    if verdict is None:
+        verdict = replica.allows(acl, acls.READ, identities)
+        if mirror_entries.is_short(acl):
+            if len(verdicts) >= _ACLS_KEPT:
+                verdicts.clear()
+            verdicts[acl] = verdict
+    return verdict
 
 
 def _weight(item: Piece | Rows) -> int:

@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
+from zkstore.replica import connection_memory
 from zkstore.system import OWN_PROCESS, peak_resident_bytes
 
 _PROCESS: Final = OWN_PROCESS
@@ -133,7 +134,8 @@ class Budget:
         slack = _SLACK_PARTS * part
         work = min(_WORK_BYTES, _WORK_PARTS_MAX * part)
         closing = _CLOSING_BYTES * sum(map(len, tree.ephemerals.values()))
-        reserve = _COPIES * outstanding_max + work + slack + max(growth_bytes(tree), closing)
+        connections = connection_memory.least_bytes(min(limit_bytes, system_bytes))
+        reserve = _COPIES * outstanding_max + work + slack + connections + max(growth_bytes(tree), closing)
         mark = max(0, min(limit_bytes, system_bytes - reserve))
         credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
         # Python keeps the memory of small deleted znodes for new ones, so the system does not see it come free. New
@@ -286,7 +288,7 @@ def consequence(mode: str, *, is_tight: bool) -> str:
 def advice(reserved_bytes: int) -> str:
     """What follows `consequence` at the limit."""
     reserved = reserved_bytes >> 20
-    kept = f" The last {reserved} MiB are reserved for checkpoints and writes under way." if reserved else ""
+    kept = f" The last {reserved} MiB are reserved for checkpoints and requests under way." if reserved else ""
     return (
         f".{kept} Reads, deletes and small writes go on. Delete znodes, or raise the limit (the container's, or"
         " --memory-bytes-max)"

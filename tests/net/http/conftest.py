@@ -11,6 +11,7 @@ import trio
 from trio.testing import memory_stream_pair
 
 from zkstore.net.http.connection import Bounds, Caller, HttpConnection
+from zkstore.net.http.memory import Lender
 from zkstore.net.http.messages import Handler
 from zkstore.net.http.slots import Slots
 
@@ -48,13 +49,14 @@ Dial = Callable[..., Client]
 def dial(nursery: trio.Nursery) -> Dial:
     """Connects to a server with one handler, for whatever is asked."""
 
-    def connect(handler: Handler, body_bytes_max: int = 0) -> Client:
+    def connect(handler: Handler, body_bytes_max: int = 0, lender: Lender | None = None) -> Client:
         ours, theirs = memory_stream_pair()
 
         async def serve() -> None:
             with suppress(trio.BrokenResourceError):
                 slot = await Slots(1).take(CALLER.address)
-                await HttpConnection(theirs, CALLER, BOUNDS, handler, lambda _: body_bytes_max, slot).serve()
+                http = HttpConnection(theirs, CALLER, BOUNDS, handler, lambda _: body_bytes_max, slot, lambda: lender)
+                await http.serve()
             await trio.aclose_forcefully(theirs)
 
         nursery.start_soon(serve)

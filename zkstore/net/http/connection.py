@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import ExitStack
 from email.utils import formatdate
 from http import HTTPStatus
 from typing import Final, NamedTuple
@@ -17,12 +18,17 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import h11
 import trio
 
-from zkstore.net.http import guard
+from zkstore.net.http import guard, memory
 from zkstore.net.http.messages import HttpError, Producer, Request, Response
 from zkstore.net.http.slots import Slot
 
 _RECEIVE_BYTES: Final = 1 << 16
 _SEND_BYTES: Final = 1 << 16
+_ANSWER_COPIES: Final = 2
+_BODY_COPIES: Final = 8
+"""In pieces, whole, as text, parsed, decoded, and as a request on its way to the client port."""
+_STORED_BYTES_MIN: Final = 1 << 40
+"""A route that takes bodies this long writes them to disk, or does not read them."""
 
 _WORK_S: Final = 0.004
 """A long answer uses the processor for this long, then pauses for as long."""
@@ -72,6 +78,7 @@ class HttpConnection:
         respond: Callable[[Request], Awaitable[Response]],
         body_bytes_max: Callable[[Request], int],
         slot: Slot,
+        lender: Callable[[], memory.Lender | None] = lambda: None,
     ) -> None:
         self._stream = stream
         self._caller = caller
@@ -79,6 +86,7 @@ class HttpConnection:
         self._respond = respond
         self._body_bytes_max = body_bytes_max
         self._slot = slot
+        self._lender = lender
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=bounds.head_bytes)
         self._ends_s = trio.current_time() + bounds.age_s
         self._body_left = 0
@@ -99,15 +107,19 @@ class HttpConnection:
     async def _serve_one(self) -> bool:
         """Serve one request, and return whether another may follow."""
         is_head = False
-        try:
-            head = await self._next_head()
-            if head is None:
-                return False
-            is_head = head.method == b"HEAD"
-            response = await self._respond(self._request(head))
-        except HttpError as error:
-            response = error.response
-        await self._send(response, is_head=is_head)
+        with ExitStack() as request:
+            try:
+                head = await self._next_head()
+                if head is None:
+                    return False
+                is_head = head.method == b"HEAD"
+                request.enter_context(memory.borrowing(self._lender()))
+                response = await self._respond(self._request(head))
+                if isinstance(response.content, bytes) and head.method == b"GET":  # A write has happened, and is told.
+                    memory.borrow(_ANSWER_COPIES * len(response.content))
+            except HttpError as error:
+                response = error.response
+            await self._send(response, is_head=is_head)
         self._slot.wait()
         return self._http.our_state is h11.DONE and self._http.their_state is h11.DONE
 
@@ -163,12 +175,15 @@ class HttpConnection:
         if self._http.they_are_waiting_for_100_continue:
             self._gather(h11.InformationalResponse(status_code=100, headers=[]))
             await self._flush()
+        is_kept = self._body_left < _STORED_BYTES_MIN
         while True:
             event = self._next_event()
             if isinstance(event, h11.Data):
                 self._body_left -= len(event.data)
                 if self._body_left < 0:
                     raise _too_long()
+                if is_kept:
+                    memory.borrow(_BODY_COPIES * len(event.data))
                 yield bytes(event.data)
             elif event is not h11.NEED_DATA:
                 return

@@ -17,6 +17,7 @@ from zkstore.net import locality
 from zkstore.net.certificates import Certificates
 from zkstore.net.http import guard, owner_link
 from zkstore.net.http.connection import Bounds, Caller, HttpConnection
+from zkstore.net.http.memory import Lender
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.slots import Slot, Slots
@@ -39,7 +40,8 @@ _COMPLAIN_EVERY_MS: Final = 10_000
 class HttpServer:
     """Serves `routes`, and knows its owner by `token`; both may be exchanged at any time.
 
-    `names` are what this server is called besides localhost. A listener that speaks TLS needs `certificates`.
+    `names` are what this server is called besides localhost. A listener that speaks TLS needs `certificates`. Once
+    `lender` is set, requests borrow their memory from it.
     """
 
     def __init__(
@@ -54,6 +56,7 @@ class HttpServer:
     ) -> None:
         self.routes = routes
         self.token = token
+        self.lender: Lender | None = None
         self._names = names
         self._certificates = certificates
         self._bounds = bounds or Bounds()
@@ -121,7 +124,9 @@ class HttpServer:
         respond = partial(self._respond, slot) if is_open else _demand_tls
         port, own_port = (name[1] for name in (socket_stream.socket.getpeername(), socket_stream.socket.getsockname()))
         caller = Caller(slot.address, certificate, port, own_port, stream is not socket_stream)
-        await HttpConnection(stream, caller, self._bounds, respond, self._body_bytes_max, slot).serve()
+        await HttpConnection(
+            stream, caller, self._bounds, respond, self._body_bytes_max, slot, lambda: self.lender
+        ).serve()
         await stream.aclose()
 
     async def _says_hello(self, stream: trio.SocketStream) -> bool:

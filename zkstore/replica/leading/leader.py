@@ -454,7 +454,7 @@ class Leading:
             return None  # Each segment is a copy of its txns, and every learner holds it, too.
         if (
             len(proposals) > limits.SEGMENT_TXNS_MAX
-            or replica.outstanding_bytes > limits.SEGMENT_BYTES_MAX
+            or replica.outstanding_bytes > self._segment_bytes_max
             or self.proposed_zxid > self._zxid_max
             or self.reconfiguration.pending is not None
         ):
@@ -485,11 +485,16 @@ class Leading:
         replica.expect(sealed, proposals)
         return sealed
 
+    @property
+    def _segment_bytes_max(self) -> int:
+        most = self.replica.outstanding_bytes_max
+        return most if most < limits.SEGMENT_BYTES_MAX else limits.SEGMENT_BYTES_MAX  # a tenth of the cost of `min`
+
     def _count_sealable(self) -> int:
         """How many of the first proposals may stand in the next segment."""
         self.brings = None
         proposals = self._open
-        count = min(_count_within(proposals), self._zxid_max - self._sealed_zxid)
+        count = min(_count_within(proposals, self._segment_bytes_max), self._zxid_max - self._sealed_zxid)
         pending = self.reconfiguration.pending
         if pending is not None:
             at = next((index for index, proposal in enumerate(proposals) if proposal.txn is pending[0]), None)
@@ -850,12 +855,12 @@ def _claims_of(proposals: list[Proposal]) -> Claims:
     return {link: tuple(answers) for link, answers in claims.items()}
 
 
-def _count_within(proposals: list[Proposal]) -> int:
+def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
     """How many of the first proposals fit into one segment; at least one."""
     size = 0
     for count, proposal in enumerate(proposals[: limits.SEGMENT_TXNS_MAX]):
         size += proposal.size
-        if size > limits.SEGMENT_BYTES_MAX and count:
+        if size > bytes_max and count:
             return count
     return min(len(proposals), limits.SEGMENT_TXNS_MAX)
 

@@ -7,7 +7,6 @@ after every `limits.ORIGINS_AGAIN_BYTES` of log.
 
 from __future__ import annotations
 
-from hashlib import blake2b
 from itertools import islice
 from typing import Final
 
@@ -76,4 +75,4 @@ def _kept(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
     """What is remembered to see a change. It outlives the connection, so a hash stands for long identities."""
     if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_LETTERS_MAX:
         return identities
-    return (Identity("", blake2b(repr(identities).encode(), digest_size=16).hexdigest()),)
+    return (Identity("", str(hash(identities))),)

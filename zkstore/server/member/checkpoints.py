@@ -202,7 +202,7 @@ class Checkpoints:
                 slice_ = min(max(_SLICE, _PACE * written), _SLICE_MAX)
                 if is_limited:  # Else all is one batch, which keeps its records to the end.
                     capture.release(znodes)
-                    size = sum([len(record) for _, record in znodes if record])
+                    size = sum([len(path) + len(record or b"") for path, record in znodes])
                     slice_ = min(slice_, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
                 zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
             await self._await_log(capture.zxid)
