@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import anyio
+import anyio.lowlevel
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -273,6 +274,38 @@ def test_a_lost_connection_leaves_no_second_place_in_the_line(port: int, loss: s
         await assert_nothing_is_left(stage, client)
 
     one_loop(test)(port, "asyncio")
+
+
+@pytest.mark.usefixtures("no_timers")
+@both_loops
+async def test_a_take_that_is_cancelled_at_any_step_leaves_nothing_and_uses_no_try(stage: Stage) -> None:
+    client, proxy = await stage.proxied()
+    queue, taken = client.queue("/q", tries_max=1), list[bytes]()
+
+    async def take() -> None:
+        async with queue.take() as item:
+            taken.append(item.data)
+            item.requeue(delay_ms=0)
+
+    async def cancel_after(steps: int) -> None:
+        proxy.requests.clear()
+        async with anyio.create_task_group() as group:
+            group.start_soon(take)
+            while len(proxy.requests) < steps and not taken and not client._watches.is_watched(items):
+                await anyio.lowlevel.checkpoint()
+            group.cancel_scope.cancel()
+        await assert_nothing_is_left(stage, client)
+
+    items = f"{stage.chroot}/q/items".encode()
+    for folder in ("items", "claims", "waiting"):
+        await stage.admin.ensure_path(f"/q/{folder}")
+    for steps in range(7):
+        await cancel_after(steps)
+    await queue.put(b"a")
+    for steps in range(10):
+        taken.clear()
+        await cancel_after(steps)
+    assert await drain(queue) == [(b"a", 1)]
 
 
 # --- what an item costs ---------------------------------------------------------------------------

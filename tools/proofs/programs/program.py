@@ -273,10 +273,16 @@ def simulated_system(programs: list[Program]) -> Iterator[None]:
     def guid() -> uuid.UUID:
         return uuid.UUID(int=current().process.random.getrandbits(128), version=4)
 
+    class ToProgram(logging.Handler):
+        """A handler also gets the records of the loggers below its own."""
+
+        def emit(self, record: logging.LogRecord) -> None:
+            current().logged(record)
+
     with (
         mock.patch.object(loops, "current", loop),
         mock.patch.object(uuid, "uuid4", guid),
-        mock.patch.object(logging.getLogger("zkstore.client"), "handle", lambda record: current().logged(record)),
+        mock.patch.multiple(logging.getLogger("zkstore.client"), handlers=[ToProgram()], propagate=False),
     ):
         yield
 

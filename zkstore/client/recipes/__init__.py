@@ -9,6 +9,7 @@ line that `contenders` defines. `protected` has what every recipe needs to outli
 `setting` is one typed value on a mirror, stored as `setting_text` says.
 
 `queue`, `counter`, `barrier` and `partitioner` share work among programs; `steps` has what they have in common.
+`queue_layout` says what a queue stores, `queue_search` finds an item, and `queue_line` lets consumers wait.
 
 `registration` keeps one ephemeral znode. `groups` builds groups and service discovery on it and on the mirror, with the
 formats of `service_formats`.

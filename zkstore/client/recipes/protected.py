@@ -14,19 +14,15 @@ import anyio
 
 from zkstore.client.chroot import child_of
 from zkstore.client.parents import make_within
+from zkstore.client.retrying import REFUSED_FOR_NOW
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import (
     ClientError,
     ConnectionLossError,
     NoAuthError,
     NoNodeError,
-    NotReadOnlyError,
     QuotaExceededError,
-    SessionExpiredError,
     SessionLostError,
-    SessionMovedError,
-    SystemFailureError,
-    ThrottledOpError,
     ZkStoreError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -40,13 +36,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_REFUSED_FOR_NOW: Final = (
-    NotReadOnlyError,
-    SessionExpiredError,
-    SessionMovedError,
-    SystemFailureError,
-    ThrottledOpError,
-)
 _PAUSE_S: Final = 0.1
 
 
@@ -80,7 +69,7 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
             return await request()
         except ConnectionLossError:
             pass  # The next request waits for the next connection, and the session paces those.
-        except _REFUSED_FOR_NOW:
+        except REFUSED_FOR_NOW:
             await anyio.sleep(_PAUSE_S)
 
 
@@ -198,7 +187,7 @@ class ProtectedZnode:
                 )
             except ZkStoreError as error:
                 failure = error  # Raised below, because the task group would wrap it.
-                self._lost_an_answer |= isinstance(error, (ConnectionLossError, *_REFUSED_FOR_NOW))
+                self._lost_an_answer |= isinstance(error, (ConnectionLossError, *REFUSED_FOR_NOW))
                 group.cancel_scope.cancel()
         if failure is not None:
             raise failure

@@ -174,13 +174,15 @@ class LiveSetting(Generic[T]):
         self._changes += 1
         data = self._stored(znode)
         if znode is None:
-            _log.info("%s is gone, so the setting has its default again", self.path)
+            _log.info("%s is gone or closed to this client, so the setting has its default again", self.path)
         try:
             value = self._decode(data)
         except Exception as error:  # noqa: BLE001  # The user's `validate` may raise anything.
             self._error = self._invalid("the stored value", error)
             _log.warning("%s; the setting keeps its last good value", self._error)
             return
+        if self._error is not None:
+            _log.info("the setting of %s has a good value again", self.path)
         self._value, self._size, self._error = value, len(data), None
         for reader in self._readers:
             reader._add(value, len(data))
