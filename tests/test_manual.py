@@ -13,7 +13,7 @@ import pytest
 
 from tests import documented
 from tests.exchange.apache_server import require_apache
-from zkstore import manual
+from zkstore import client, manual
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.manual import program, tables
 from zkstore.cli.manual.layout import laid_out
@@ -145,6 +145,23 @@ def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
     page = tables.page("configuration")
     for setting in SETTINGS:
         assert f"| `{setting.key}` | `{setting.field}` |" in page
+
+
+def test_the_reference_has_every_public_name_of_the_client_and_each_member() -> None:
+    page = tables.page("reference")
+    for name in client.__all__:
+        assert re.search(rf"^(##+ {name}$|{name} = )", page, re.MULTILINE)
+    for member in (name for name in dir(client.Client) if not name.startswith("_")):
+        assert f"\n### Client.{member}\n" in page
+    assert "```py\nasync def delete(path: str, *, version: int = -1, recursive: bool = False) -> None\n```" in page
+    assert "### BlockingClient.time_limit" in page and "### Watch.fail" not in page
+
+
+def test_the_examples_of_the_reference_are_python() -> None:
+    examples = re.findall(r"^```py\n(.*?)^```", tables.page("reference"), re.MULTILINE | re.DOTALL)
+    assert len(examples) > 100
+    for example in examples:
+        ast.parse(f"{example.rstrip()}: ..." if re.fullmatch(r"(?s)(async )?def .* -> [^\n:]+\n", example) else example)
 
 
 def test_the_defaults_of_an_ensembles_members_are_told() -> None:

@@ -91,7 +91,7 @@ def test_a_stranger_can_add_to_the_parents_of_a_secret_but_not_replace_it(server
 def test_the_default_acl_reaches_transactions_and_recipes(servers: str) -> None:
     with connect_blocking(servers, auth=[("digest", b"alice:secret")], acl=ALICE) as alice:
         alice.transaction().create("/plain").create("/open", acl=list(OPEN_ACL)).commit()
-        with alice.lock("/lock") as held, alice.register("/group/me"):
+        with alice.lock("/lock") as held, alice.group("/group").join(name="me"):
             held.transaction().create("/guarded").commit()
             paths = ["/plain", "/guarded", held.znode, "/group/me"]
             assert [alice.get_acl(path)[0] for path in (*paths, "/open")] == [*[ALICE] * 4, OPEN_ACL]

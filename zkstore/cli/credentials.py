@@ -37,7 +37,7 @@ def explain(error: Exception) -> str:
     """The server's error, with advice if it is about a missing log-in."""
     how = f"Log in with --auth-file or {VARIABLE}"
     if isinstance(error, NoAuthError):
-        return f"{error}: its ACL gives you no right to that. {how}"
+        return f"{NoAuthError(error.path)}: its ACL gives you no right to that. {how}"
     return f"{error}: clients have to log in there. {how}" if isinstance(error, AuthRequiredError) else str(error)
 
 

@@ -598,6 +598,9 @@ def connect(
     have lost their quorum, too, until one is found that has not. `dial` opens the byte stream: `dial_tls(context)` for
     TLS. Raises ConfigError.
 
+    `timeout_ms` is the session timeout to ask for; `Client.timeout_ms` is what the server has granted. `rng` decides
+    the order of the servers and the pauses between attempts.
+
     `acl` is for each znode that you or a recipe create without one; by default everybody may do everything.
 
     With `wait=False`, entering returns at once and the client connects in the background, so a program can start while

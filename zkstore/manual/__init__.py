@@ -13,9 +13,11 @@ PARTS: Final = {
     "If you write programs": {
         "concepts": "znodes, sessions, ephemerals, watches; shared settings, group membership, locks, leader election",
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
-        "recipes": "locks, elections, queues and barriers in Python; locks for cron jobs; what each promises when something stops",
+        "basics": "create, read, update, delete and watch znodes in Python; transactions, ACLs, chroot, errors",
+        "recipes": "locks, elections, queues and barriers in Python; locks for cron jobs; what each promises",
         "sharing": "settings that several programs change; live copies of a subtree; groups and service discovery",
         "frameworks": "Django, FastAPI, Celery and gunicorn; forks, gevent, SIGTERM; a start without servers",
+        "reference": "every public name of the Python client",
         "testing": "start a real server in your tests, and crash it",
         "page": "browse and edit the tree in a browser; the HTTP API",
         "history": "read old values, see who changed what, undo a change",

@@ -116,8 +116,15 @@ def _monitoring_files() -> str:
     return f"```sh\ncp {shlex.quote(str(metrics_room.FILES))}/* .\n```"
 
 
+def _client_reference() -> str:
+    from zkstore.cli.manual.reference import reference  # It loads the whole client, which no other page needs.
+
+    return reference()
+
+
 TABLES: Final[dict[str, Callable[[], str]]] = {
     "commands": _commands,
+    "client reference": _client_reference,
     "settings": _settings,
     "foreign settings": _foreign_settings,
     "differences": _differences,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from zkstore.errors import ConnectionLossError, ProtocolError
+from zkstore.errors import AuthFailedError, ConnectionLossError, ProtocolError
 from zkstore.limits import FIRST_ANSWER_BYTES_MAX, FRAME_BYTES_MAX
 from zkstore.model.integers import unpack_int32
 from zkstore.wire import jute
@@ -53,6 +53,11 @@ def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
     if size > FRAME_BYTES_MAX:
         lost += f". It was sent {size:,} bytes at once, and takes {FRAME_BYTES_MAX:,} unless jute.maxbuffer is larger"
     return ConnectionLossError(lost)
+
+
+def refused_identity() -> AuthFailedError:
+    """The error for an auth packet that the server has refused. A wrong digest password is no reason for that."""
+    return AuthFailedError(reason="the server does not take this kind of log-in; the usual schemes are digest and sasl")
 
 
 class Reply:

@@ -26,6 +26,7 @@ from zkstore.client.session.frames import (
     ReceivedFrames,
     Reply,
     loss_of,
+    refused_identity,
     shake_hands,
 )
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, ProtocolError
@@ -153,7 +154,7 @@ class OneShotSession:
             answer = Reader(self._frames.pop(0))
             header = ReplyHeader.decode(answer)
             if header.xid == XID_AUTH and header.code == AuthFailedError.code:
-                raise AuthFailedError
+                raise refused_identity()
             if header.xid == XID_AUTH and self._identities_sent:
                 self._identities_sent -= 1
             elif header.xid == xid:

@@ -42,7 +42,16 @@ from zkstore.client.session.deadline import (
     is_committed,
     log,
 )
-from zkstore.client.session.frames import CLOSE_S_MAX, PING, Heartbeat, PlannedRequest, Reply, loss_of, shake_hands
+from zkstore.client.session.frames import (
+    CLOSE_S_MAX,
+    PING,
+    Heartbeat,
+    PlannedRequest,
+    Reply,
+    loss_of,
+    refused_identity,
+    shake_hands,
+)
 from zkstore.client.session.outages import OutageLog
 from zkstore.client.session.server_list import NO_ANSWER, KnownServer, ServerList, find_writable
 from zkstore.client.session.state import SessionState
@@ -89,7 +98,6 @@ with their next ping: a thousand threads that all wake so often would starve eac
 _Failure = Callable[[], Exception]
 """Makes the error for each request that fails; one error object raised in many tasks would collect their tracebacks."""
 
-_NO_SUCH_SCHEME: Final = "the server refuses a scheme of `auth`; the usual ones are digest, sasl and x509"
 _AUTH_FAILED: Final = AuthFailedError.code
 _UNIMPLEMENTED: Final = UnimplementedError.code
 _AUTH: Final = int(Opcode.AUTH)
@@ -761,7 +769,7 @@ class Session:
         except (OSError, ConnectionLossError, ProtocolError) as error:
             trouble = connection_.plain_reason((relay and relay.error) or error)
             if trouble == connection_.HUNG_UP:
-                trouble += ", as one does that has no quorum, expects TLS, or has too many connections from here"
+                trouble += ", as one does that has no quorum, is behind, expects TLS or is full"
         finally:
             self._visit_scope = None
             if connection is not None:
@@ -999,7 +1007,7 @@ class Session:
         elif not self._sent_identities:
             raise ProtocolError("an answer to an auth packet that was not sent")
         elif code == _AUTH_FAILED:
-            self._give_up(SessionState.AUTH_FAILED, partial(AuthFailedError, reason=_NO_SUCH_SCHEME))
+            self._give_up(SessionState.AUTH_FAILED, refused_identity)
         else:
             self._sent_identities.pop(0).answer(code, body)
 

@@ -1,0 +1,161 @@
+"""The reference of `zkstore.client`: every public name, with its signature and its docstring, in Markdown."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+import textwrap
+from collections.abc import Iterator, Mapping
+from enum import Enum
+from typing import Any, Final
+
+import zkstore.client
+from zkstore.client.threads.twins import Twin
+
+_WIDTH_MAX: Final = 100
+_FOR_THE_CLIENT: Final = "For the client:"
+"""A docstring that begins so is of a method that users do not call."""
+_MARKUP: Final = re.compile(r"`[^`]*`|([*<\[])")
+
+
+def reference() -> str:
+    """Functions, classes, their twins for threads, errors and constants."""
+    public = {name: getattr(zkstore.client, name) for name in sorted(zkstore.client.__all__)}
+    classes = [each for each in public.values() if inspect.isclass(each)]
+    errors = [each for each in classes if issubclass(each, Exception)]
+    others = [each for each in classes if each not in errors]
+    others.sort(key=lambda each: (each.__name__.startswith("Blocking"), each is not zkstore.client.Client))
+    parts = []
+    for name, value in public.items():
+        if inspect.isfunction(value):
+            parts += [f"## {name}", _signature(name, value), *_paragraphs(value.__doc__)]
+    for each in others:
+        parts += _class(each, others)
+    parts.append("## Errors")
+    for each in errors:
+        bases = " and ".join(f"`{base.__name__}`" for base in each.__bases__)
+        parts += [f"### {each.__name__}", f"A kind of {bases}.", *_paragraphs(each.__doc__)]
+    constants = [f"{name} = {value!r}" for name, value in public.items() if not callable(value)]
+    return "\n\n".join([*parts, "## Constants", _code("\n".join(constants))])
+
+
+def _class(kind: type, public: list[type]) -> Iterator[str]:
+    yield f"## {kind.__name__}"
+    yield from _paragraphs(kind.__doc__)
+    if (base := next((each for each in kind.__mro__[1:] if each in public), None)) is not None:
+        yield f"It has all members of `{base.__name__}`."
+    if issubclass(kind, Enum):
+        yield f"Values: {_listed(list(kind.__members__))}."
+    elif fields := list(getattr(kind, "_fields", None) or getattr(kind, "__dataclass_fields__", ())):
+        yield f"Fields: {_listed(fields)}."
+    members = _members(kind, base)
+    if issubclass(kind, Mapping):
+        yield "You can read it as a dict."
+        members = {name: member for name, member in members.items() if not hasattr(Mapping, name)}
+    shared = [name for name in sorted(members) if issubclass(kind, Twin) and _is_told_elsewhere(members[name])]
+    if shared:
+        yield f"As in `{kind.__name__.removeprefix('Blocking')}`, without `await`: {_listed(shared)}."
+    for name in sorted(members.keys() - shared):
+        member, doc = members[name], inspect.getdoc(getattr(kind, name)) or ""
+        if isinstance(member, property):
+            yield from (f"### {kind.__name__}.{name}", *_paragraphs(doc))
+        elif inspect.isfunction(member) and not doc.startswith(_FOR_THE_CLIENT):
+            yield from (f"### {kind.__name__}.{name}", _signature(name, member), *_paragraphs(doc))
+
+
+def _members(kind: type, base: type | None) -> dict[str, Any]:
+    """The public members that zkstore defines for `kind`, other than those that it has from the public `base`."""
+    inherited = () if base is None else base.__mro__
+    owners = [
+        each for each in reversed(kind.__mro__) if each.__module__.startswith("zkstore") and each not in inherited
+    ]
+    members = {name: member for owner in owners for name, member in vars(owner).items() if not name.startswith("_")}
+    return {name: each.__func__ if isinstance(each, staticmethod) else each for name, each in members.items()}
+
+
+def _is_told_elsewhere(member: object) -> bool:
+    """Whether a twin's member only stands for the async class's: an attribute, or a wrapper of its method."""
+    if inspect.isfunction(member):
+        return "." in getattr(member, "__wrapped__", print).__qualname__
+    return not isinstance(member, property)
+
+
+class _AsWritten(str):
+    """An annotation or a default value that a signature shows without quotes."""
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+def _as_written(value: object) -> object:
+    if value is inspect.Parameter.empty:
+        return value
+    return _AsWritten(value if isinstance(value, str) else repr(value))
+
+
+def _default(value: object) -> object:
+    if isinstance(value, Enum):
+        return _AsWritten(f"{type(value).__name__}.{value.name}")
+    return _AsWritten(value.__name__) if inspect.isfunction(value) else value
+
+
+def _signature(name: str, function: Any) -> str:
+    signature = inspect.signature(function)
+    parameters = [
+        each.replace(annotation=_as_written(each.annotation), default=_default(each.default))
+        for each in signature.parameters.values()
+        if each.name != "self"
+    ]
+    begin = f"{'async ' if inspect.iscoroutinefunction(function) else ''}def {name}"
+    end = f" -> {_as_written(signature.return_annotation)}"
+    line = f"{begin}{inspect.Signature(parameters)}{end}"
+    if len(line) <= _WIDTH_MAX:
+        return _code(line)
+    lines = [str(each) for each in parameters]
+    kinds = [each.kind for each in parameters]
+    if inspect.Parameter.KEYWORD_ONLY in kinds and inspect.Parameter.VAR_POSITIONAL not in kinds:
+        lines.insert(kinds.index(inspect.Parameter.KEYWORD_ONLY), "*")
+    return _code("".join([f"{begin}(\n", *(f"    {each},\n" for each in lines), f"){end}"]))
+
+
+def _paragraphs(doc: str | None) -> Iterator[str]:
+    """A docstring's text, examples and lists of attributes."""
+    example: list[str] = []
+    for paragraph in re.split(r"\n\s*\n", inspect.cleandoc(doc or "")):
+        heading, _, below = paragraph.partition("\n")
+        paragraph = below if heading == "Example:" else paragraph
+        if _is_example(paragraph):
+            example.append(paragraph)
+            continue
+        if example:
+            yield _code("\n\n".join(example))
+            example = []
+        if heading == "Attributes:":
+            yield re.sub(r"(?m)^(\w+):", r"- `\1`:", _escaped(textwrap.dedent(below)))
+        elif paragraph:
+            yield _escaped(paragraph)
+    if example:
+        yield _code("\n\n".join(example))
+
+
+def _is_example(paragraph: str) -> bool:
+    """The formatter takes the indentation from an example that no text follows; so it is told by its syntax, too."""
+    if paragraph.startswith(" "):
+        return True
+    try:
+        return bool(ast.parse(paragraph).body)
+    except SyntaxError:
+        return False
+
+
+def _escaped(text: str) -> str:
+    return _MARKUP.sub(lambda found: f"\\{found[1]}" if found[1] else found[0], text)
+
+
+def _code(text: str) -> str:
+    return f"```py\n{textwrap.dedent(text)}\n```"
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
