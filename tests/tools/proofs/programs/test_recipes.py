@@ -16,6 +16,7 @@ from tools.proofs.museum.traps import TRAPS
 from tools.proofs.plans.case import Case
 from tools.proofs.programs import world
 from tools.proofs.programs.program import FAULTS
+from zkstore.client.recipes import claim
 
 FOUND_BY = {
     "creates_again": 0,
@@ -47,6 +48,13 @@ def test_every_recipe_keeps_every_rule_through_all_faults() -> None:
         assert not outcome.violations, f"seed {seed}: {outcome.violations[0]}"
         checks += outcome.checks
     assert [rule for rule in RECIPE_RULES if not checks[rule]] == []
+
+
+@pytest.mark.parametrize("recipe", ["lock", "read-write lock"])
+def test_the_marks_of_a_long_line_keep_every_rule(recipe: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(claim, "_LONG_LINE", 1)
+    outcome = simulation.run(replace(world.make(0), recipe=recipe, program_faults=FAULTS))
+    assert not outcome.violations, outcome.violations[0]
 
 
 @pytest.mark.parametrize("trap", TRAPS, ids=by_function)
