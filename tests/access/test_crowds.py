@@ -26,6 +26,7 @@ HOLDS = {
     "half a head": b"GET /livez" + HOST,
     "answered": b"GET /livez" + HOST + b"\r\n",
     "half a body": b"POST /api/login" + HOST + b"Content-Length: 100\r\n\r\n{",
+    "half an import": b"POST /api/import?path=/i" + HOST + b"Content-Length: 100\r\n\r\n{",
     "half a handshake": b"\x16\x03\x01",
     "stream": b"GET /api/live?id=1" + HOST + b"\r\n",
     "wrong password": b"POST /api/login" + HOST + b'Content-Length: 15\r\n\r\n{"scheme": "x"}',
@@ -60,6 +61,7 @@ def assert_all_get_in(target: Target) -> None:
         assert stranger.ask(path).status == 200, path
     assert stranger.ask("/metrics", port=target.metrics_port).status == 200
     assert owner.ask("/api/v1/storage/closed", "PUT", "kept in /closed").status == 200
+    assert owner.post("/api/logout", {}).status == 200  # The next crowd has to make room for a new session.
     with closing(http.client.HTTPConnection("127.0.0.1", target.http_port, timeout=DEADLINE_S)) as connection:
         connection.request("GET", "/api/live?id=owner", headers=owner.headers)
         with connection.getresponse() as stream:

@@ -93,10 +93,12 @@ spec:
             failureThreshold: 720
           livenessProbe:
             httpGet: {path: /livez, port: http}
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 1Gi}

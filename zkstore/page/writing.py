@@ -117,10 +117,14 @@ class Sessions:
     async def _make_room(self) -> None:
         """Wait until fewer sessions than allowed are open, opening or closing. End the one that is missed least."""
         while self._count >= self._count_max:
-            idle = [visitor for visitor, client in self._clients.items() if client not in self._at_work]
-            if idle and len(self._clients) >= self._count_max:
-                self.forget(min(idle, key=lambda each: (has_super(each.identities), bool(each.streams), each.seen_s)))
+            if len(self._clients) >= self._count_max:
+                self.forget(min(self._clients, key=self._worth))
             await trio.sleep(_CLOSING_S)
+
+    def _worth(self, visitor: Visitor) -> tuple[bool, bool, bool, float]:
+        """Even a session at work may have to go: a stranger could keep all of them waiting for the rest of a file."""
+        is_at_work = self._clients[visitor] in self._at_work
+        return has_super(visitor.identities), is_at_work, bool(visitor.streams), visitor.seen_s
 
     async def _keep(self, visitor: Visitor, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]) -> None:
         dial = dial_within(lambda server_end: self._adopt(server_end, peer, visitor.identities))

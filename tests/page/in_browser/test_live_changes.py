@@ -173,7 +173,7 @@ def test_what_was_asked_while_the_server_was_away_is_shown_when_it_is_back(
     expect(page.get_by_role("heading", name="app")).to_be_visible()
     expect(page.get_by_role("treeitem", name="database")).to_be_visible()
     expect(page.get_by_role("button", name="Log in")).to_be_visible()
-    expect(page.locator("#limits")).to_contain_text("The server has restarted, so this view is read-only.")
+    expect(page.locator("#limits")).to_contain_text("The server has restarted, so this view is anonymous.")
     expect(page.get_by_role("slider")).to_have_count(0)
 
 

@@ -16,6 +16,7 @@ from tests.authority import Authority
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
 from zkstore.configuration.config import Config, load
+from zkstore.server.access.owner_token import IN_IMAGE
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Server
 
@@ -136,7 +137,7 @@ def test_what_the_image_sets_for_scripts_says_nothing_new_to_the_server(started:
     told, _ = load(None, {}, environ)
     assert replace(told, data_log_dir=None) == replace(Config(), data_dir=tmp_path)
     assert program.main(["start-foreground"], environ) == 0
-    assert environ.keys() == {"ZOO_CONF_DIR", "ZOOCFGDIR", "ZOO_DATA_DIR", "ZOO_LOG_DIR", "SERVER_JVMFLAGS"}
+    assert environ.keys() == {"ZOO_CONF_DIR", "ZOOCFGDIR", "ZOO_DATA_DIR", "ZOO_LOG_DIR", "SERVER_JVMFLAGS", IN_IMAGE}
 
 
 @pytest.mark.parametrize("words", [[], ["stop"], ["start-foreground", "a", "b"], ["--config"]])

@@ -4,5 +4,6 @@ Belongs here: connections, their bounds, what a request must look like, and how 
 asked for. The caller brings the routes, which `zkstore.admin.http_answers` puts together.
 
 Read `messages`, what a handler gets and gives, with `json_text` and `events`, which make two kinds of answer; `routes`,
-which handler that is; `guard`, what foreign web pages may not do; then `connection` and `server`.
+which handler that is; `guard`, what foreign web pages may not do; `slots`, who makes room;
+then `connection` and `server`.
 """
