@@ -91,13 +91,13 @@ def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ensemble]:
 
 
 @pytest.fixture(autouse=True)
-def nobody_else_notices(ensemble: Ensemble) -> Iterator[None]:
+def bystanders(ensemble: Ensemble) -> Iterator[list[RawClient]]:
     """A client of each server keeps its connection, which would end with a link; no log has a traceback or a flood."""
     bystanders = [RawClient(server.port) for server in ensemble.servers.values()]
     try:
         for bystander in bystanders:
             bystander.hello(2 * DEADLINE_MS)
-        yield
+        yield bystanders
         codes = [bystander.ask(set_data(1, b"/nowhere", b"")).code for bystander in bystanders]
         assert codes == [NoNodeError.code] * 3  # The leader has decided that.
     finally:
@@ -261,7 +261,9 @@ def test_the_page_reaches_the_bottom_of_a_deep_tree(owner: Caller) -> None:
 
 
 @pytest.mark.parametrize(("seed", "rounds"), [(1, 4), pytest.param(2, 100, marks=pytest.mark.long)])
-def test_no_request_makes_a_server_fail(ensemble: Ensemble, seed: int, rounds: int) -> None:
+def test_no_request_makes_a_server_fail(
+    ensemble: Ensemble, bystanders: list[RawClient], seed: int, rounds: int
+) -> None:
     with Server() as alone:
         routes = alone.run(http_fuzz.routes_of)
     routes += [route for route in routes if route[0] != "GET" or route[1].startswith("/api/")] * 2
@@ -271,6 +273,7 @@ def test_no_request_makes_a_server_fail(ensemble: Ensemble, seed: int, rounds: i
     log_bytes = sum(len(server.log_text()) for server in ensemble.servers.values())
     failures = []
     for _ in range(rounds):
+        assert [each.ping().code for each in bystanders] == [0, 0, 0]  # A long run outlasts a silent session.
         server = ensemble.servers[random.choice((1, 2, 3))]
         owner, guest = Caller(server, is_owner=True), Caller(server)
         assert guest.order("login", scheme="digest", user="guest", password="p").status == 200

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
-from tests.replica.client import Client
+from tests.replica.client import Client, Ops
 from tests.replica.ensemble import Ensemble, Host
 from zkstore import limits
 from zkstore.errors import IdentityLimitError
-from zkstore.model.acl import Identity
+from zkstore.model.acl import OPEN_ACL, Identity
 from zkstore.replica.clients.identification import identify
 from zkstore.replica.clients.requests import LOOK_EVERY
 from zkstore.wire import jute, message_codec
 from zkstore.wire.messages import Forward, Forwards, Revalidate
-from zkstore.wire.opcodes import Opcode
-from zkstore.wire.records import SetDataRequest
+from zkstore.wire.multi import MultiRequest
+from zkstore.wire.opcodes import WRITES, Opcode
+from zkstore.wire.records import AuthPacket, CreateRequest, SetDataRequest
 
 WINDOW_BYTES = 290_000
 
@@ -94,4 +97,33 @@ def test_no_way_in_adds_an_identity_that_the_leader_would_refuse(ensemble: Ensem
         identify(follower.replica, client.conversation, [Identity(scheme, f"{longest}x")])
     identify(follower.replica, client.conversation, [Identity(scheme, longest)])
     assert client.create(b"/a").code == 0
+    ensemble.check()
+
+
+@pytest.mark.parametrize("settings", [{}, {"local_sessions": True, "local_sessions_upgrading": True}], ids=str)
+def test_no_frame_of_a_client_ends_a_link(settings: dict[str, bool]) -> None:
+    ensemble = Ensemble(1, 2, 3, **settings)
+    ensemble.settle()
+    follower, random = ensemble.followers()[0], Random(1)
+    bystander = follower.client()
+    edges = [0, 1, -1, -(1 << 31), (1 << 31) - 1]
+    bodies = [
+        *(CreateRequest(b"/a", b"", OPEN_ACL, flags).encode() for flags in (0, 1, 3)),
+        CreateRequest(b"/b", b"", ((31, "auth", ""), (1, "digest", "u:h")), 2).encode(),
+        SetDataRequest(b"/a", b"v", -1).encode(),
+        MultiRequest((Ops.create(b"/m", flags=1), Ops.delete(b"/m"))).encode(),
+        AuthPacket(0, "digest", b"\xed\xa0\x80\xff:p").encode(),
+        b"",
+    ]
+    for _ in range(150):
+        client = follower.client(timeout_ms=random.choice(edges))
+        for _ in range(8):
+            body = bytearray(random.choice(bodies))
+            if body and random.random() < 0.5:
+                at = random.randrange(len(body))
+                body[at : at + 4] = jute.int32(random.choice(edges))
+            client.request(random.choice([*Opcode, *sorted(WRITES) * 3, *edges]), bytes(body), random.choice(edges))
+        ensemble.turn()
+        client.vanish()
+    assert bystander.create(b"/last").code == 0
     ensemble.check()
