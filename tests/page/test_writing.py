@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -13,6 +14,8 @@ from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.session.state import SessionState
 from zkstore.errors import BadVersionError
 from zkstore.model.acl import SUPER
+from zkstore.net.http import memory
+from zkstore.net.http.messages import HttpError
 from zkstore.page import undo_review, writing
 from zkstore.past.asker import HistoryAsker
 from zkstore.past.undo import LiveUndo
@@ -62,6 +65,19 @@ async def test_a_copy_is_of_the_same_kind(tmp_path: Path) -> None:
             assert (await browser.order("copy", path="/box", target=target, moves=moves))["count"] == 2
             kinds = [await browser.ask("znode", path=path) for path in (target, f"{target}/soon")]
             assert [(each["kind"], each.get("ttl_ms")) for each in kinds] == [("container", None), ("ttl", 60_000)]
+
+
+async def test_a_copy_for_which_there_is_no_memory_is_refused(tmp_path: Path) -> None:
+    async with live_page(tmp_path / "data") as live:
+        await live.client.create("/large", bytes(100_000))
+        await live.client.create("/small", b"x")
+        browser = live.browser()
+        empty = SimpleNamespace(lend=lambda _: False, take_back=lambda _: None)
+        with memory.borrowing(empty), pytest.raises(HttpError, match=r"503.*no memory for this request"):
+            await browser.order("copy", path="/large", target="/a")
+        with memory.borrowing(empty):
+            assert (await browser.order("copy", path="/small", target="/b"))["count"] == 1
+        assert await live.client.children("/") == ["b", "large", "small", "zookeeper"]
 
 
 async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:

@@ -21,7 +21,6 @@ from zkstore.page.visitors import LogIn
 from zkstore.page.writing import ConflictError
 
 _BYTES_MAX: Final = {"import": writing.IMPORTED_BYTES_MAX}
-_IMPORTED_ZNODE_BYTES: Final = 1_500  # as a line, a record and a step of the plan
 _WRONG_PASSWORD_S: Final = 0.5
 _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
@@ -163,7 +162,7 @@ class Orders:
         client, visitor = await self._page.client(request)  # first, so that a stranger cannot send a long body
         with self._page.at_work(client):
             file = await request.read()
-            memory.borrow((_IMPORTED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
+            memory.borrow((writing.PLANNED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
             count, warnings = await writing.bring_in(client, file, target, self._page.frame_bytes_max)
         return self._done(request, visitor, {"count": count}, warnings)
 

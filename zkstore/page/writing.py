@@ -37,6 +37,7 @@ from zkstore.model.acl import OPEN_ACL, Acl, Identity, has_super
 from zkstore.model.paths import is_at_or_below, is_zookeepers, parent_of
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
+from zkstore.net.http import memory
 from zkstore.page.visitors import Visitor
 from zkstore.past.tree_at import TreeAt
 from zkstore.wire.records import DeleteRequest, SetAclRequest, SetDataRequest
@@ -57,6 +58,8 @@ _LOOK_S: Final = 5.0
 _CLOSING_S: Final = 0.01
 _LINGER_S: Final = 30.0
 _LISTED_MAX: Final = 10_000
+PLANNED_ZNODE_BYTES: Final = 1_500  # what a znode of a copy or an import needs as a record and as a step of the plan
+_COPIES: Final = 4  # of a copied value at once: as it was read, as it is wanted, in the plan and in its request
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds them in memory while it copies
 _ADVANCED_AT_ONCE_MAX: Final = 1_000
 _DELETED_MAX: Final = 500  # by one request
@@ -326,6 +329,7 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
         if extras is not None:
             found[path.encode()] = records_.with_extras(record, extras._replace(acl=acl_of(record)))
         size += len(path) + len(record)
+        memory.borrow(PLANNED_ZNODE_BYTES + _COPIES * (len(path) + len(record)))
         if size > _COPIED_BYTES_MAX:
             raise ConflictError(
                 f"{top} holds more than {_COPIED_BYTES_MAX >> 20} MB; use `zkstore restore --subtree` for that"
