@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from typing import Any, Final
 
 import trio
@@ -323,17 +323,18 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
     """A subtree as the visitor may read it, with the kinds of its znodes."""
     found: dict[bytes, bytes] = {}
     size = 0
-    async for path, record in subtrees.read(client, top):
-        extras = records_.extras_of(tree.get(path.encode()) or record)
-        found[path.encode()] = record
-        if extras is not None:
-            found[path.encode()] = records_.with_extras(record, extras._replace(acl=acl_of(record)))
-        size += len(path) + len(record)
-        memory.borrow(PLANNED_ZNODE_BYTES + _COPIES * (len(path) + len(record)))
-        if size > _COPIED_BYTES_MAX:
-            raise ConflictError(
-                f"{top} holds more than {_COPIED_BYTES_MAX >> 20} MB; use `zkstore restore --subtree` for that"
-            )
+    async with aclosing(subtrees.read(client, top)) as znodes:
+        async for path, record in znodes:
+            extras = records_.extras_of(tree.get(path.encode()) or record)
+            found[path.encode()] = record
+            if extras is not None:
+                found[path.encode()] = records_.with_extras(record, extras._replace(acl=acl_of(record)))
+            size += len(path) + len(record)
+            memory.borrow(PLANNED_ZNODE_BYTES + _COPIES * (len(path) + len(record)))
+            if size > _COPIED_BYTES_MAX:
+                raise ConflictError(
+                    f"{top} holds more than {_COPIED_BYTES_MAX >> 20} MB; use `zkstore restore --subtree` for that"
+                )
     return found
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
 from typing import Final, TypeVar
 
 import anyio
@@ -14,7 +15,7 @@ T = TypeVar("T")
 _AT_ONCE_MAX: Final = 64
 
 
-async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncIterator[tuple[str, T]]:
+async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
     """Each path, in their order, with what `ask` gives for it. Raises what it raises for the first that fails."""
     for first in range(0, len(paths), _AT_ONCE_MAX):
         part = paths[first : first + _AT_ONCE_MAX]
@@ -31,17 +32,18 @@ async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> A
 
 async def subtree(
     top: str, ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
-) -> AsyncIterator[tuple[str, T]]:
+) -> AsyncGenerator[tuple[str, T], None]:
     """A znode and the wanted ones below it, level by level. `ask` gives what is to be had of one and its children's
     names; None for one that is gone."""
     level = [top]
     while level:
         below: list[str] = []
-        async for path, answer in answers(level, ask):
-            if answer is not None:
-                value, names = answer
-                yield path, value
-                below += [("" if path == "/" else path) + "/" + name for name in names]
+        async with aclosing(answers(level, ask)) as answered:
+            async for path, answer in answered:
+                if answer is not None:
+                    value, names = answer
+                    yield path, value
+                    below += [("" if path == "/" else path) + "/" + name for name in names]
         level = list(filter(is_wanted, below))
 
 

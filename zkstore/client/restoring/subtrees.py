@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Iterable, Mapping
 
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining
@@ -45,7 +45,7 @@ async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[by
     return result
 
 
-def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncIterator[tuple[str, bytes]]:
+def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGenerator[tuple[str, bytes], None]:
     """The subtree as it is, level by level; nothing if `top` is not there. Raises NoAuthError.
 
     Znodes that are deleted meanwhile are left out. So is /zookeeper, unless `with_zookeepers` is set.
