@@ -16,16 +16,6 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_the_servers_own_clients_log_only_errors() -> None:
-    stream = io.StringIO()
-    logs.configure(stream, "info", {})
-
-    logging.getLogger("zkstore.client").warning("lost the connection")
-    logging.getLogger("zkstore.client").error("a callback failed")
-
-    assert [json.loads(line)["message"] for line in stream.getvalue().splitlines()] == ["a callback failed"]
-
-
 def test_programs_get_one_json_object_a_line() -> None:
     stream = io.StringIO()
     logs.configure(stream, "info", {})

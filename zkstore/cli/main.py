@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import gc
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from importlib import import_module
 from typing import Final
 
@@ -67,6 +69,9 @@ _HABITS: Final = {
     "upgrade": "`manual upgrade`",
 }
 """What users of ZooKeeper's scripts type out of habit, and the command that does it here."""
+
+_MIND_THE_CLIENTS_LOG: Final = ("lock", "shell")
+"""These commands decide for themselves which of the client's warnings to show."""
 
 _INTERRUPTED: Final = 130  # as shells count it
 
@@ -149,8 +154,23 @@ def _run(name: str, arguments: list[str]) -> int:
     gc.freeze()  # All of that stays, and a server collects once before it serves.
     gc.set_threshold(_OBJECTS_BEFORE_COLLECTION)
     gc.enable()
-    code: int = command.main(arguments)
+    with nullcontext() if name in _MIND_THE_CLIENTS_LOG else _quiet_client():
+        code: int = command.main(arguments)
     return code
+
+
+@contextmanager
+def _quiet_client() -> Iterator[None]:
+    """The client's warnings are for programmers. A command says in its own words what went wrong."""
+    import logging  # Takes some milliseconds, which a command of the shell need not wait for.
+
+    logger = logging.getLogger("zkstore.client")
+    level = logger.level
+    logger.setLevel(logging.ERROR)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
 
 
 def _meant(name: str) -> str:

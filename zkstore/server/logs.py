@@ -34,8 +34,6 @@ def configure(stream: TextIO, level: str | int, environ: Mapping[str, str]) -> N
     """
     handler = logging.StreamHandler(stream)
     handler.set_name(_HANDLER_NAME)
-    # The page and `restore` write through clients of their own. Their warnings would read as the server's troubles.
-    handler.addFilter(lambda record: record.levelno >= logging.ERROR or not record.name.startswith("zkstore.client"))
     if stream.isatty():
         handler.setFormatter(TerminalFormatter(with_colour=not environ.get("NO_COLOR")))
     else:
