@@ -45,11 +45,11 @@ def test_with_few_requests_under_way_all_are_carried_out_in_order(
     assert figure(clients[0], "zk_throttled_ops") == 0
 
 
-def is_turned_away(connection: socket.socket) -> bool:
-    connection.settimeout(DEADLINE_S)
+def is_turned_away(address: tuple[str, int]) -> bool:
     try:
-        return connection.recv(1) == b""
-    except ConnectionResetError:
+        with socket.create_connection(address, DEADLINE_S) as connection:
+            return connection.recv(1) == b""
+    except ConnectionResetError:  # It may come before `connect` has returned.
         return True
 
 
@@ -61,8 +61,7 @@ def test_of_many_connections_too_many_few_are_logged_and_all_are_counted(
     here = ("127.0.0.1", server.port)
     with socket.create_connection(here):
         for _ in range(100):
-            with socket.create_connection(here) as further:
-                assert is_turned_away(further)
+            assert is_turned_away(here)
 
     def told() -> int:
         further = [int(line.split()[0]) for line in server.logged(" more connections refused: ")]

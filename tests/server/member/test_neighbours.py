@@ -520,13 +520,16 @@ async def test_a_follower_at_its_limit_has_growth_refused_at_every_server(
 ) -> None:
     async with running(configs) as services:
         tight, other = followers_of(services)
-        tight._memory_bytes_max = 1
+        roomy = tight._limit
+        # The three share this process and its limit, so the one gets another and does not look it up again.
+        tight._limit, tight._next_limit_look_ms = roomy._replace(growth_bytes=1), 1 << 62
         await until(lambda: leader_of(services).replica.refuses_growth)
         async with client_of(other) as client:
-            assert (await client.ask(create(1, b"/a"))).code == -1
-            tight._memory_bytes_max = 1 << 50
+            assert (await client.ask(create(1, b"/a", bytes(600_000)))).code == -1
+            assert (await client.ask(create(2, b"/small"))).code == 0
+            tight._limit = roomy
             await until(lambda: not leader_of(services).replica.refuses_growth)
-            assert (await client.ask(create(2, b"/a"))).code == 0
+            assert (await client.ask(create(3, b"/a", bytes(600_000)))).code == 0
     assert "MiB of 0 MiB; the leader is told, and refuses writes that grow the tree" in caplog.text
 
 
