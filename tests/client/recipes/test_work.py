@@ -163,7 +163,8 @@ async def test_a_take_that_is_cancelled_before_its_body_uses_no_try(stage: Stage
     queue = client.queue("/q", tries_max=1)
     with pytest.raises(TimeoutError, match="no item from /q within 50 ms"):
         await queue.take(timeout_ms=50).__aenter__()
-    await stage.admin.ensure_path("/q/claims")
+    for folder in ("/q/claims", "/q/waiting"):  # A slow take has not made them, and the first claim has to succeed.
+        await stage.admin.ensure_path(folder)
     await queue.put(b"a")
     proxy.lose_answer, proxy.is_down = Opcode.MULTI, True
     async with anyio.create_task_group() as group:
