@@ -1,27 +1,14 @@
-"""A ZooKeeper client for asyncio, trio and threads (`connect_blocking`); works with zkstore and with Apache's server.
+"""A ZooKeeper client for asyncio, trio and threads (`connect_blocking`). It works with zkstore and Apache ZooKeeper.
 
     import asyncio
 
     from zkstore.client import Watch, connect
 
+This package imports nothing from the server. It shares only `errors`, `limits`, `model` and `wire` with it.
 
-    async def main():
-        async with connect("127.0.0.1:2181") as client:
-            await client.create("/jobs", b"")
-            watch = Watch()
-            print(await client.children("/jobs", watch=watch))
-            async for event in watch:
-                print(event)
-
-
-    asyncio.run(main())  # or trio.run(main)
-
-Belongs here: whatever a program on the other side of the network needs. It imports nothing of the server: only errors,
-limits, model and wire are shared with it.
-
-Read in this order: `operations`, what users call; `client`, which adds watches and a session that lasts; `session/`,
-which keeps it connected; `term`, on which `recipes/` build. `loops/` has what differs between asyncio and trio, and
-`threads/` the same objects without `await`. Undo, restore and copy use `restoring/`.
+Start reading at `operations`, which has the methods that users call. `client` adds watches and recipes, and `session/`
+keeps the session connected. The recipes in `recipes/` build on `session_lease`. `loops/` hides the differences between
+asyncio and trio, and `threads/` wraps the same objects for blocking use. Undo, restore and copy use `restoring/`.
 """
 
 from typing import TYPE_CHECKING
@@ -110,7 +97,7 @@ if TYPE_CHECKING:
     )
     from zkstore.client.watching import Watch
 else:
-    # To load anyio takes longer than to ask a server one question, so these come when they are first named.
+    # These names are imported on first use, because importing anyio takes longer than a whole request to a server.
     _LATER = {
         "Announcement": "recipes.groups",
         "Barrier": "recipes.barrier",

@@ -1,4 +1,4 @@
-"""ACLs as users write them."""
+"""Helpers for building ACLs."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ _PERMS: Final = {"c": acl.CREATE, "d": acl.DELETE, "r": acl.READ, "w": acl.WRITE
 def digest_acl(
     user: str, password: str, perms: str = "cdrwa", *, algorithm: str = acl.DIGEST_ALGORITHM
 ) -> tuple[Acl, ...]:
-    """An ACL for the client that logs in with `auth=[("digest", b"user:password")]`. Join several with `+`.
+    """Return an ACL for the client that logs in with `auth=[("digest", b"user:password")]`. Combine ACLs with `+`.
 
         await client.create("/plan", acl=digest_acl("alice", "secret") + digest_acl("bob", "other", "r"))
 
-    `perms` has letters for create, delete, read, write and admin. `algorithm` is hashlib's name of the servers' hash.
+    `perms` has one letter each for create, delete, read, write and admin. `algorithm` is hashlib's name for the hash
+    that the servers use.
     """
     if not all(isinstance(each, str) for each in (user, password, perms)):
         raise TypeError("digest_acl takes the user, the password and the permissions as str")

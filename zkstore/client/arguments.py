@@ -1,6 +1,6 @@
-"""Checks of the user's arguments, made in the call that receives them.
+"""Validates the user's arguments in the call that receives them.
 
-Later a mistake would only show in the session's own task, and end that, far from the line that made it.
+Otherwise a mistake would surface in the session's background task and end it, far from the line that caused it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ E = TypeVar("E", bound=Enum)
 
 
 def data_of(given: object) -> bytes | None:
-    """A znode's data. Raises TypeError unless it is bytes or None."""
+    """Return a znode's data as bytes or None. Raises TypeError for anything that is not bytes-like."""
     if given is None or isinstance(given, bytes):
         return given
     if isinstance(given, bytearray | memoryview):
@@ -30,7 +30,7 @@ def data_of(given: object) -> bytes | None:
 
 
 def servers_of(given: object) -> str:
-    """The connect string. Raises TypeError unless it is a str, or a list of them."""
+    """Return the connect string. Raises TypeError unless `given` is a str, an Address or a list of those."""
     if isinstance(given, str):
         return given
     if isinstance(given, Address):
@@ -41,29 +41,29 @@ def servers_of(given: object) -> str:
 
 
 def check_dial(given: object) -> None:
-    """Raises TypeError unless it is a function."""
+    """Raise TypeError unless `given` is callable."""
     if not callable(given):
         raise TypeError(f"dial is a function that opens a stream, not {given!r}; for TLS write dial=dial_tls(context)")
 
 
 def check_path(given: object) -> None:
-    """Raises TypeError unless it is a str."""
+    """Raise TypeError unless `given` is a str."""
     if not isinstance(given, str):
         raise TypeError(f"a path is a str, not {type(given).__name__}: {given!r}")
 
 
 def version_of(given: object, path: str) -> int:
-    """Raises TypeError unless it is an int, and BadArgumentsError if no znode can have it."""
+    """Return a znode version. Raises TypeError unless it is an int, and BadArgumentsError if it exceeds 32 bits."""
     if not isinstance(given, int):
         raise TypeError(f"version is a whole number, as stat.version, or -1 for any; not {given!r}")
-    if not -_INT32_MAX - 1 <= given <= _INT32_MAX:  # A version wraps around.
+    if not -_INT32_MAX - 1 <= given <= _INT32_MAX:  # Versions wrap around, so negative ones are valid.
         raise BadArgumentsError(path, reason=f"a version is at most {_INT32_MAX}; give stat.version, or -1 for any")
     return given
 
 
 def check_ttl_ms(given: object, path: str) -> None:
-    """Raises TypeError unless it is an int, and BadArgumentsError if no znode can have it."""
-    from zkstore.model.record import TTL_MS_MAX  # It loads msgpack, which most clients never need.
+    """Raise TypeError unless `given` is an int, and BadArgumentsError if it is not a valid TTL."""
+    from zkstore.model.record import TTL_MS_MAX  # This imports msgpack, which most clients never need.
 
     if not isinstance(given, int):
         raise TypeError(f"ttl_ms is a whole number of milliseconds, not {given!r}")
@@ -72,7 +72,7 @@ def check_ttl_ms(given: object, path: str) -> None:
 
 
 def member_of(kind: type[E], given: Any) -> E:
-    """Raises TypeError unless it is a member of the enum, or the number of one."""
+    """Return the enum member for `given`, which is a member or its value. Raises TypeError otherwise."""
     try:
         return kind(given)
     except ValueError:
@@ -81,13 +81,13 @@ def member_of(kind: type[E], given: Any) -> E:
 
 
 def check_watch(given: object) -> None:
-    """Raises TypeError for what cannot take events, such as a callback."""
+    """Raise TypeError if `given` cannot receive watch events, for example if it is a callback."""
     if given is not None and not (hasattr(given, "put") and hasattr(given, "fail")):
         raise TypeError(f"a watch is a Watch(), from which events are taken, not {given!r}")
 
 
 def check_identity(given: object) -> None:
-    """Raises TypeError unless it is a (scheme, credential) pair. The message omits the credential."""
+    """Raise TypeError unless `given` is a (scheme, credential) pair. The message omits the credential."""
     match given:
         case (str(), bytes() | None):
             return
@@ -97,7 +97,7 @@ def check_identity(given: object) -> None:
 
 
 def check_timeout_ms(given: object) -> None:
-    """Raises TypeError unless it is an int, and ConfigError if it is out of range."""
+    """Raise TypeError unless the session timeout is an int, and ConfigError if it is out of range."""
     if not isinstance(given, int):
         raise TypeError(f"timeout_ms is a whole number of milliseconds, not {given!r}")
     if not 0 < given <= _INT32_MAX:
@@ -105,7 +105,7 @@ def check_timeout_ms(given: object) -> None:
 
 
 def check_wait_ms(given: object) -> None:
-    """The `timeout_ms` of a recipe. Raises TypeError unless it is a number or None, and ConfigError below 0."""
+    """Check a recipe's `timeout_ms`. Raises TypeError unless it is a number or None, and ConfigError if negative."""
     if given is None:
         return
     if not isinstance(given, int | float) or isinstance(given, bool):
@@ -115,7 +115,7 @@ def check_wait_ms(given: object) -> None:
 
 
 def check_count(name: str, given: object) -> None:
-    """Raises TypeError unless it is an int, and ConfigError if it is below 1."""
+    """Raise TypeError unless `given` is an int, and ConfigError if it is below 1."""
     if not isinstance(given, int) or isinstance(given, bool):
         raise TypeError(f"{name} is a whole number, not {given!r}")
     if given < 1:
@@ -123,13 +123,13 @@ def check_count(name: str, given: object) -> None:
 
 
 def check_acl(given: object) -> None:
-    """Raises TypeError unless it is a tuple or list of Acl."""
+    """Raise TypeError unless `given` is a tuple or list of Acl."""
     if not isinstance(given, tuple | list) or not all(isinstance(each, Acl) for each in given):
         raise TypeError(f"acl is a tuple of Acl, not {given!r}")
 
 
 def acl_of(given: Sequence[Acl] | None, default: tuple[Acl, ...] = OPEN_ACL) -> tuple[Acl, ...]:
-    """The ACL that was given, or the default. Raises TypeError unless each entry has perms, a scheme and an id."""
+    """Return the given ACL, or `default` for None. Raises TypeError unless each entry has perms, a scheme and an id."""
     if given is None:
         return default
     if isinstance(given, Acl):
@@ -147,7 +147,7 @@ def _acl_entry(given: object) -> Acl:
 
 
 def check_connect_timeout_ms(given: object) -> None:
-    """Raises TypeError unless it is a number, and ConfigError unless it is above 0."""
+    """Raise TypeError unless `given` is a number, and ConfigError unless it is above 0."""
     if not isinstance(given, int | float) or isinstance(given, bool):
         raise TypeError(f"connect_timeout_ms is a number of milliseconds, not {given!r}")
     if not given > 0:

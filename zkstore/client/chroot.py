@@ -1,4 +1,4 @@
-"""Between the user's paths and the server's: str and bytes, and the chroot in front."""
+"""Converts between the user's paths (str, relative to the chroot) and the server's (bytes, with the chroot)."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from zkstore.model import paths
 
 
 class Chroot(NamedTuple):
-    """A prefix that users do not see: "" for none, or an absolute path."""
+    """The path prefix that is hidden from the user: an absolute path, or "" for no chroot."""
 
     prefix: str
 
     def to_server(self, path: str, *, is_beginning: bool = False) -> bytes:
-        """The server's path, or the beginning of one.
+        """Return the server's path for `path`. With `is_beginning`, `path` may be just a prefix of a path.
 
-        Raises BadArgumentsError if no znode can have that path: a server would answer a read with "there is none".
+        Raises BadArgumentsError for an invalid path, because a server would answer a read of it with a mere NoNode.
         """
         if type(path) is not str:
             arguments.check_path(path)
@@ -30,12 +30,12 @@ class Chroot(NamedTuple):
             if not self.prefix:
                 return encoded
             return self.prefix.encode() + (b"" if path == "/" else encoded)
-        except (BadArgumentsError, UnicodeEncodeError):  # half a character, as names of files may have
+        except (BadArgumentsError, UnicodeEncodeError):  # File names may contain lone surrogates.
             flaw = paths.flaw(path.encode("utf-8", "surrogatepass"))
             raise BadArgumentsError(path, reason=f"{flaw}. A path looks like /app/config") from None
 
     def to_user(self, path: bytes) -> str:
-        """The user's path; one that is not below the chroot stays whole."""
+        """Return the user's path for a server path. A path outside the chroot is returned unchanged."""
         text = path.decode("utf-8", "replace")
         if text == self.prefix:
             return "/"
@@ -44,10 +44,10 @@ class Chroot(NamedTuple):
         return text
 
     def holds(self, path: bytes) -> bool:
-        """Whether the server's path is the chroot or below it."""
+        """Return whether a server path is the chroot or below it."""
         return (path + b"/").startswith(self.prefix.encode() + b"/")
 
 
 def child_of(parent: str, name: str) -> str:
-    """The path of a child, also of the root."""
+    """Return the path of the child `name`. `parent` may be the root."""
     return f"{parent.rstrip('/')}/{name}"

@@ -1,4 +1,4 @@
-"""The client: a session that stays connected, its watches, and the operations that it carries."""
+"""The async client: ZooKeeper's operations, watches and recipes on a session that reconnects by itself."""
 
 from __future__ import annotations
 
@@ -55,14 +55,14 @@ _ADD_WATCH_KINDS = {
 
 
 class Client(Operations):
-    """One session with an ensemble; made by `connect`, used by `async with`, or by `open()` and `close()`.
+    """A session with an ensemble. Create it with `connect`, and use it with `async with`, or `open()` and `close()`.
 
         async with connect("127.0.0.1:2181") as client:
             await client.create("/workers/me", ephemeral=True)
 
-    Every method raises a RequestError when the server refuses (NoNodeError, BadVersionError, ...), ConnectionLossError
-    when the connection broke under way, and SessionLostError once the session is gone. While there is no connection,
-    calls wait; bound that with your event loop's timeouts.
+    Every method raises a RequestError if the server rejects the request (NoNodeError, BadVersionError, ...),
+    ConnectionLossError if the connection broke while the request was in flight, and SessionLostError once the session
+    is gone. While there is no connection, calls wait; use your event loop's timeouts to limit that.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class Client(Operations):
     def __repr__(self) -> str:
         return f"<Client of {self._servers}, {self.state.value}>"
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     async def open(self) -> Self:
         """Connect, as `async with` does. Raises ConnectionLossError or AuthFailedError. Call `close` at the end.
@@ -93,7 +93,7 @@ class Client(Operations):
         return self
 
     async def close(self) -> None:
-        """End the session now; every later call raises SessionLostError.
+        """Close the session. Every later call raises SessionLostError.
 
         await client.close()
         """
@@ -108,14 +108,14 @@ class Client(Operations):
         await self.close()
 
     async def term(self, *, is_patient: bool = True) -> Term:
-        """The life of the present session; it waits until there is one.
+        """Return the lease of the current session, after waiting for a session if there is none.
 
             term = await client.term()
             print(term.session_id, term.time_left_s)
 
-        From the first call on, the client gives a session up at its deadline and opens a new one, unless you have
-        passed `renew_session=False`. Every recipe calls it. Unless it `is_patient`, a client with `wait=False` raises
-        ConnectionLossError when it has had no session for `connect_timeout_ms`.
+        After the first call, the client abandons a session at its deadline and opens a new one, unless you passed
+        `renew_session=False`. Every recipe calls this method. With `is_patient=False`, a client with `wait=False`
+        raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
         """
         life = await self._session.live(is_patient=is_patient)
         if self._term is None or self._term[0] is not life:
@@ -125,12 +125,13 @@ class Client(Operations):
     async def retry(
         self, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts, tries_max: int | None = TRIES_MAX
     ) -> T:
-        """Call `function(*args)` again after a lost connection, a renewed session or a busy server; return its result.
+        """Return the result of `function(*args)`, retrying after a lost connection, a renewed session or a busy server.
 
             data, stat = await client.retry(client.get, "/settings")
 
-        A write whose reply was lost may have happened, so `function` must be safe to run twice. The pauses grow. After
-        `tries_max` tries, or once the client has ended, the last error is raised; None sets no limit.
+        A write whose reply was lost may have been applied, so `function` must be safe to run twice. The pauses between
+        tries grow. The last error is raised after `tries_max` tries (None means no limit), or once the client has
+        ended.
         """
         retries = Retries(function, tries_max)
         while True:
@@ -141,7 +142,7 @@ class Client(Operations):
             await anyio.sleep(pause_s)
 
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None:
-        """Run `function` until it is done or the client closes, whatever happens to the caller. An error is logged.
+        """Run `function` in a background task until it returns or the client closes. An exception is logged.
 
         client.in_background(lambda: client.delete("/workers/me"))
         """
@@ -150,17 +151,17 @@ class Client(Operations):
 
     @property
     def time_left_s(self) -> float:
-        """For how long no server can expire the session, even if the client is not heard again; 0 past that."""
+        """How long the session is certain to last, even if no server hears from the client again; 0 after that."""
         return 0.0 if self._session.life is None else self._session.life.time_left_s
 
     @property
     def state(self) -> SessionState:
-        """Where the session stands."""
+        """The current state of the session."""
         return self._session.state
 
     @property
     def session_id(self) -> int:
-        """The session's id, signed as in `Stat.ephemeral_owner`."""
+        """The session's id, as a signed number like `Stat.ephemeral_owner`."""
         return self._session.session_id
 
     @property
@@ -179,16 +180,16 @@ class Client(Operations):
 
     @property
     def failure(self) -> str:
-        """Why each server has failed since the last connection, or else why that ended; for people."""
+        """A message that says why each server has failed since the last connection, or else why that one ended."""
         return self._session.failure
 
     @property
     def connections(self) -> int:
-        """On how many connections the session has been alive; another one after each that was lost."""
+        """How many connections the client has established so far. It grows by one with each reconnect."""
         return self._session.connections
 
     def states(self) -> Mailbox[SessionState]:
-        """A channel with the session's state now and every one that follows; it ends after a final one.
+        """Return a channel that yields the current session state and each later one. It ends after a final state.
 
             async for state in client.states():
                 print(state)
@@ -199,12 +200,12 @@ class Client(Operations):
         return channel
 
     async def add_auth(self, scheme: str, credential: bytes | None) -> None:
-        """Prove an identity, on this connection and on those to come. A refusal ends the session's use for good.
+        """Authenticate on this connection and all later ones. If the server rejects the credential, the client ends.
 
             await client.add_auth("digest", b"alice:secret")
 
-        `credential` is user:password for the schemes digest and sasl; None where a scheme needs nothing, as x509 does.
-        With None sasl shows a Kerberos ticket.
+        `credential` is user:password for the schemes digest and sasl, and None for a scheme that needs none, such as
+        x509. With None, sasl uses a Kerberos ticket.
         """
         if scheme == sasl_login.SCHEME:
             arguments.check_identity((scheme, credential))
@@ -213,7 +214,7 @@ class Client(Operations):
             await super().add_auth(scheme, credential)
         self._session.add_identity(scheme, credential)
 
-    # --- recipes: each is loaded when it is first used ---------------------------------------------
+    # --- recipes: each is imported on first use ---------------------------------------------------
 
     def lock(
         self,
@@ -225,7 +226,7 @@ class Client(Operations):
         naming: Naming = "kazoo",
         cleanup: bool = False,
     ) -> Lock:
-        """A fair lock. If you lose it, the body is cancelled and the block raises LockLostError.
+        """Return a fair lock. If you lose it, the body is cancelled and the block raises LockLostError.
 
             async with client.lock("/locks/report") as held:
                 await storage.write(row, fence=held.fence)
@@ -245,12 +246,12 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> ReadLock:
-        """A lock that readers share.
+        """Return a lock that readers share.
 
             async with client.read_lock("/locks/catalog") as held:
                 rows = await storage.read()
 
-        It waits for each `write_lock` or `lock` on the same path that came before it.
+        It waits for every earlier `write_lock` or `lock` on the same path.
         """
         from zkstore.client.recipes.lock import ReadLock
 
@@ -265,12 +266,12 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Lock:
-        """The writer's side of `read_lock`.
+        """Return the exclusive counterpart of `read_lock`.
 
             async with client.write_lock("/locks/catalog") as held:
                 await storage.write(row, fence=held.fence)
 
-        It is the same as `lock`: it waits for all who came before it.
+        It is the same as `lock`: it waits for all earlier contenders.
         """
         from zkstore.client.recipes.lock import Lock
 
@@ -286,7 +287,7 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Semaphore:
-        """A fair lock with up to `leases` holders at a time.
+        """Return a fair lock that allows up to `leases` holders at a time.
 
             async with client.semaphore("/limits/downloads", 3) as held:
                 await download(url)
@@ -306,19 +307,19 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Election:
-        """An election: the body runs while you lead.
+        """Return a leader election. The body of its block runs while you are the leader.
 
             async with client.election("/leaders/nightly", name="worker 1") as held:
                 await run_nightly_jobs(held)
 
-        `Election.run` stands again after each loss, and `Election.leader` tells who leads.
+        `Election.run` rejoins the election after each loss, and `Election.leader` returns the current leader.
         """
         from zkstore.client.recipes.lock import Election
 
         return Election(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
     def mirror(self, path: str) -> Mirror:
-        """A live copy of `path` and all below it, for `async with`; see `Mirror`.
+        """Return a live copy of the subtree at `path`, for use with `async with`; see `Mirror`.
 
         async with client.mirror("/services") as services:
             async for change in services.changes():
@@ -337,7 +338,7 @@ class Client(Operations):
         validate: Callable[[T], object] | None = None,
         acl: Sequence[Acl] | None = None,
     ) -> LiveSetting[T]:
-        """The value of one znode, live and with a type, for `async with`; see `LiveSetting`.
+        """Return the live, typed value of one znode, for use with `async with`; see `LiveSetting`.
 
             async with client.setting("/config/limit", int, default=10) as limit:
                 await limit.set(limit.value * 2)
@@ -358,7 +359,7 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Registration:
-        """An ephemeral znode that is there again after a lost session or a deletion, and never twice.
+        """Return an ephemeral znode that is recreated after a lost session or a deletion, and never exists twice.
 
             async with client.register("/workers/w1", b"idle") as registration:
                 await registration.update(b"busy")
@@ -372,7 +373,7 @@ class Client(Operations):
         )
 
     def group(self, path: str) -> Group:
-        """The members of a group and their data, kept up to date.
+        """Return a live view of a group's members and their data.
 
             async with client.group("/workers") as workers, workers.join(b"idle", name="w1"):
                 await workers.wait_for(3)
@@ -411,7 +412,7 @@ class Client(Operations):
         )
 
     def discover(self, path: str, *, alive_only: bool = True) -> LiveService:
-        """The instances of the service at `path`, kept up to date.
+        """Return a live view of the instances of the service at `path`.
 
             async with client.discover("/services/api") as api:
                 print([str(instance.address) for instance in api.instances])
@@ -432,12 +433,12 @@ class Client(Operations):
         retry_delay_ms_max: float = 300_000,
         acl: Sequence[Acl] | None = None,
     ) -> Queue:
-        """A queue whose items come back unless their consumer finishes them; see `Queue`.
+        """Return a work queue whose items are redelivered unless a consumer finishes them; see `Queue`.
 
             async with client.queue("/jobs").take() as item:
                 await work(item.data)
 
-        After an error, an item waits for `retry_delay_ms`, and twice as long after each further one.
+        After an error, an item is delayed for `retry_delay_ms`. The delay doubles with each further error.
         """
         from zkstore.client.recipes.queue import Queue
 
@@ -451,7 +452,7 @@ class Client(Operations):
         )
 
     def counter(self, path: str, *, acl: Sequence[Acl] | None = None) -> Counter:
-        """A whole number to which each addition is applied once; see `Counter`.
+        """Return a shared integer to which each addition is applied exactly once; see `Counter`.
 
         number = await client.counter("/invoices/last").add(1)
         """
@@ -460,7 +461,7 @@ class Client(Operations):
         return Counter(self, path, self._acl_of(acl))
 
     def barrier(self, path: str, *, acl: Sequence[Acl] | None = None) -> Barrier:
-        """A gate that is set and lifted; see `Barrier`.
+        """Return a barrier, which blocks its waiters from when it is set until it is lifted; see `Barrier`.
 
         await client.barrier("/migration").wait()
         """
@@ -477,7 +478,7 @@ class Client(Operations):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> DoubleBarrier:
-        """One of `count` members that begin together and end together; see `DoubleBarrier`.
+        """Return a barrier that `count` members enter together and leave together; see `DoubleBarrier`.
 
         async with client.double_barrier("/steps", 3):
             await compute_my_part()
@@ -489,7 +490,7 @@ class Client(Operations):
     def partitioner(
         self, path: str, partitions: int | Iterable[str | int], *, name: str = "", acl: Sequence[Acl] | None = None
     ) -> Partitioner:
-        """Partitions that are shared evenly among members, each held by one at a time; see `Partitioner`.
+        """Return a partitioner, which spreads partitions evenly over its members; see `Partitioner`.
 
         await client.partitioner("/shards", 16).run(consume)
         """
@@ -502,13 +503,13 @@ class Client(Operations):
     async def add_watch(
         self, path: str, mode: AddWatchMode = AddWatchMode.PERSISTENT, *, watch: Watch | None = None
     ) -> Watch:
-        """Hear of every change of `path` (and, recursive, of all below it) until the watch is removed.
+        """Watch `path`, or its whole subtree in recursive mode, for every change until the watch is removed.
 
             async for event in await client.add_watch("/jobs", AddWatchMode.PERSISTENT_RECURSIVE):
                 print(event.type, event.path)
 
-        Servers do not tell afterwards what happened while there was no connection. If you keep a copy of the subtree,
-        read it again after each CONNECTED in `states()`: by then the watch is on again.
+        Servers do not report changes that happened while the client was disconnected. If you keep a copy of the
+        subtree, read it again after each CONNECTED in `states()`. The watch is active again by then.
         """
         mode = arguments.member_of(AddWatchMode, mode)
         is_new, watch = watch is None, watch or Watch()
@@ -525,20 +526,20 @@ class Client(Operations):
             await self._ask(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, nothing, note)
         except anyio.get_cancelled_exc_class():
             noted = None
-            if is_new:  # The answer may have come in the same moment.
+            if is_new:  # The reply may have arrived just as the call was cancelled.
                 watch.close()
                 self.in_background(partial(self._remove_unwanted, server_path))
             raise
         return watch
 
     async def _remove_unwanted(self, server_path: bytes) -> None:
-        """Remove the watch of a cancelled `add_watch` from the server, unless that would take others with it."""
-        # Servers before 3.9 only remove all watches of a path, and a request under way may be about to add one.
+        """Remove the watch of a cancelled `add_watch` from the server, unless that would remove other watches too."""
+        # Servers before 3.9 can only remove all watches of a path, and an outstanding request may be about to add one.
         for _ in range(_IDLE_LOOKS_MAX):
             if self._watches.is_watched(server_path):
                 return
             if self._session.is_idle:
-                with suppress(ConnectionLossError):  # then it went with the connection
+                with suppress(ConnectionLossError):  # The watch ended with the connection.
                     body = RemoveWatchesRequest(server_path, WatchKind.ANY).encode()
                     await self._session.request(Opcode.REMOVE_WATCHES, body)
                 return
@@ -549,13 +550,13 @@ class Client(Operations):
 
             await client.remove_watches("/jobs")
 
-        With `local` they go even when no server is connected to hear of it.
+        With `local`, they are removed even if no server is connected.
         """
         kind, server_path = arguments.member_of(WatchKind, kind), self._chroot.to_server(path)
         were_there = False
 
         def forget(code: int) -> None:
-            """Before the next answer is looked at: that may bring another watch of the same path."""
+            """Runs before the next reply is processed, because that reply may add another watch of the same path."""
             nonlocal were_there
             if code == 0:
                 were_there = self._watches.remove(kind, server_path)
@@ -588,30 +589,31 @@ def connect(
     acl: Sequence[Acl] | None = None,
     wait: bool = True,
 ) -> Client:
-    """A client of `servers` ("host:port,host:port/chroot", or a list), for `async with` or `open()`.
+    """Return a client for `servers` ("host:port,host:port/chroot", or a list). Open it with `async with` or `open()`.
 
         async with connect("zk1,zk2,zk3/app") as client:
             data, stat = await client.get("/settings")
 
-    Entering raises ConnectionLossError if no server answers within `connect_timeout_ms` (default: the session
-    timeout), AuthFailedError if one refuses `auth`, a list of (scheme, credential). `read_only` takes servers that
-    have lost their quorum, too, until one is found that has not. `dial` opens the byte stream: `dial_tls(context)` for
-    TLS. Raises ConfigError.
+    Entering raises ConnectionLossError if no server answers within `connect_timeout_ms` (default: the session timeout).
+    It raises AuthFailedError if a server rejects `auth`, a list of (scheme, credential). `read_only` also accepts a
+    server that has lost its quorum, until one with a quorum is found. `dial` opens the byte stream; pass
+    `dial_tls(context)` for TLS. Invalid arguments raise ConfigError.
 
-    `timeout_ms` is the session timeout to ask for; `Client.timeout_ms` is what the server has granted. `rng` decides
-    the order of the servers and the pauses between attempts.
+    `timeout_ms` is the session timeout to request; `Client.timeout_ms` is the one that the server granted. `rng`
+    decides the order of the servers and the pauses between attempts.
 
-    `acl` is for each znode that you or a recipe create without one; by default everybody may do everything.
+    `acl` is the default for znodes that you or a recipe create. Without it, everybody has all permissions.
 
     With `wait=False`, entering returns at once and the client connects in the background, so a program can start while
     the servers are down. A request that gets no connection within `connect_timeout_ms` raises ConnectionLossError.
 
-    `renew_session` says what happens when no server has answered for nearly the timeout. True: the client gives the
-    session up, ends its requests and watches with SessionLostError, and opens a new one. False: the client ends for
-    good. None: it waits for a server to say whether the session lives, until you use a recipe; then it is as True.
+    `renew_session` says what happens when no server has answered for nearly the session timeout. With True, the client
+    abandons the session, fails its requests and watches with SessionLostError, and opens a new session. With False, the
+    client ends permanently. With None, it waits for a server to say whether the session is alive; once you use a
+    recipe, None behaves like True.
 
     With `ping_thread`, a thread keeps the session and its locks alive while your code blocks the event loop. A program
-    that hangs for good then keeps them, too. Requests take longer, and `dial` runs in that thread.
+    that hangs forever then keeps them, too. Requests take longer, and `dial` runs in that thread.
     """
     parsed = hosts.parse(arguments.servers_of(servers))
     arguments.check_timeout_ms(timeout_ms)

@@ -1,4 +1,4 @@
-"""Deleting a znode and all below it, while other clients may create and delete there."""
+"""Deletes a subtree while other clients may be creating and deleting znodes in it."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from zkstore.wire.records import DeleteRequest, PathWatchRequest
 from zkstore.wire.responses import ChildrenResponse
 
 _AT_ONCE_MAX: Final = 500
-"""Requests under way. Other calls of the session wait behind them."""
+"""The most requests in flight at once. The session's other calls have to wait behind them."""
 _ROUNDS_MAX: Final = 50
 
 
 class SubtreeDeletion:
-    """One call of `delete(recursive=True)`. All its paths are the server's."""
+    """One call of `delete(recursive=True)`. Internally it uses server paths, which include the chroot."""
 
     def __init__(self, carrier: Carrier, chroot: Chroot, path: str) -> None:
         self._carrier = carrier
@@ -32,8 +32,8 @@ class SubtreeDeletion:
             raise BadArgumentsError(path, reason="it belongs to the server, and cannot be deleted with all below it")
 
     async def run(self, version: int) -> None:
-        """Delete the subtree, its top only if that has `version`. A znode that has gone by itself is no error."""
-        # The top alone comes first: the server checks the right and the version before it looks for children.
+        """Delete the subtree if its top znode has `version`. A descendant that has already gone is not an error."""
+        # Try the top znode first: the server checks the permission and the version before it checks for children.
         code = (await self._carrier.request(Opcode.DELETE, DeleteRequest(self._top, version).encode())).code
         if code == 0:
             return
@@ -45,7 +45,7 @@ class SubtreeDeletion:
         raise NotEmptyError(self._chroot.to_user(self._top), reason="other clients keep creating znodes below it")
 
     async def _list_all(self) -> list[bytes]:
-        """Parents stand before their children."""
+        """Return all paths of the subtree, parents before their children."""
         paths, listed = [self._top], 0
         while listed < len(paths):
             some = next(_in_parts(paths[listed : listed + _AT_ONCE_MAX]))
@@ -54,14 +54,14 @@ class SubtreeDeletion:
             for path, reply in zip(some, await self._carrier.request_all(requests), strict=True):
                 if reply.code == 0:
                     paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
-                elif reply.code == NoAuthError.code:  # Without children it can be deleted all the same.
+                elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
                     self._unreadable.add(path)
                 elif reply.code != NoNodeError.code:
                     raise self._error(reply.code, path, Opcode.GET_CHILDREN)
         return paths
 
     async def _delete_all(self, paths: Iterable[bytes], version: int) -> bool:
-        """Whether the last one, the top, is gone. It is not if another client has created a znode meanwhile."""
+        """Delete `paths`, and return whether the top znode is gone. It stays if another client has added a znode."""
         code = 0
         for some in _in_parts(paths):
             bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in some]

@@ -1,7 +1,8 @@
-"""Questions about the past, for a server that has them enabled (`zkstore serve --history-enabled`).
+"""Queries a server's history, if it is enabled (`zkstore serve --history-enabled`).
 
-Moments are zxids; `resolve` makes one of a time. A znode is shown as it was to a client that may read it both by its
-ACL of then and by today's. Of what is gone today, or was made anew since, only the user super sees that it was there.
+Points in time are zxids, and `resolve` converts a time to one. A client sees an old version of a znode only if both its
+ACL at that time and its current ACL allow reading. Only the user super sees znodes that have since been deleted or
+recreated.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ T = TypeVar("T")
 
 
 class HistoryFacts(NamedTuple):
-    """What can be seen.
+    """The range of history that a server can show.
 
     Attributes:
-        end_zxid: the newest that is committed there.
-        first_zxid: the oldest from which on the tree can be seen.
-        log_zxid: events and segments are known after it.
-        first_time_ms, last_time_ms: of the log's txns; None where there are none.
-        sees_all: this client is the user super there; no other is shown everything.
+        end_zxid: the server's last committed zxid.
+        first_zxid: the oldest zxid at which the tree can be read.
+        log_zxid: events and segments are available after this zxid.
+        first_time_ms, last_time_ms: the times of the log's first and last txn; None if it has none.
+        sees_all: whether this client is the user super, the only one that sees everything.
     """
 
     end_zxid: int
@@ -55,7 +56,7 @@ class HistoryFacts(NamedTuple):
 
 
 class PastEvent(NamedTuple):
-    """The event that a watch would have got, and when.
+    """The event that a watch would have received, with its zxid and time.
 
     async for events, complete_to in client.history.events("/jobs", after_zxid):
         print([(event.time_ms, event.path) for event in events])
@@ -68,10 +69,10 @@ class PastEvent(NamedTuple):
 
 
 class Slice(NamedTuple):
-    """Part of a tree as of `zxid`, in the order of paths, which are whole, whatever the chroot.
+    """A part of the tree at `zxid`, in path order. Its paths are the server's: the chroot is not removed.
 
-    The first one also has `digest`, of the znodes alone; `crc`, of the segment that ends there; and `sessions`, as id
-    to (timeout in ms, password). Only super gets the passwords; others get empty ones.
+    The first slice also has `digest`, which covers only the znodes; `crc`, of the segment that ends at `zxid`; and
+    `sessions`, which maps ids to (timeout in ms, password). The passwords are empty except for the user super.
     """
 
     zxid: int
@@ -83,13 +84,13 @@ class Slice(NamedTuple):
 
 
 class History:
-    """One client's questions about the past; `Client.history`.
+    """Queries of the server's history; get it from `Client.history`.
 
         facts = await client.history.facts()
 
-    Every method raises HistoryError where the server shows no history, or none that reaches back so far; NoNodeError
-    where no znode was there at that time, or only one that is gone today and that this client may not see; NoAuthError
-    where it was closed to this client then, or is today; and what every request of a client may raise.
+    Every method raises HistoryError if the server has no history, or none that old. It raises NoNodeError if the znode
+    did not exist at that time, or has since been deleted and is hidden from this client. It raises NoAuthError if this
+    client could not read the znode then or cannot now. The usual errors of any request also apply.
     """
 
     def __init__(self, session: Carrier, chroot: Chroot) -> None:
@@ -97,23 +98,23 @@ class History:
         self._chroot = chroot
 
     async def facts(self) -> HistoryFacts:
-        """How far the server's history reaches."""
+        """Return how far the server's history reaches."""
         return await self._ask(
             Kind.FACTS, lambda answer: HistoryFacts(*[answer[name] for name in HistoryFacts._fields])
         )
 
     async def resolve(self, text: str) -> int:
-        """The zxid that a text means: "0x10000002a", "2026-03-01T14:00", "2h ago"; times by the server's clock."""
+        """Return the zxid for a text such as "0x10000002a", "2026-03-01T14:00" or "2h ago", by the server's clock."""
         return await self._ask(Kind.RESOLVE, int, text=text)
 
     async def get_at(self, path: str, zxid: int) -> tuple[bytes | None, Stat]:
-        """A znode's data and Stat as of `zxid`."""
+        """Return a znode's data and Stat as of `zxid`."""
         return await self._ask(Kind.GET, _opened, zxid, path=path)
 
     async def children_at(self, path: str, zxid: int) -> tuple[list[str], Stat]:
-        """The names of a znode's children as of `zxid`, sorted, and its own Stat.
+        """Return the sorted names of a znode's children as of `zxid`, and its own Stat.
 
-        The Stat is as it was, its count of children included; the names are those of children that are there today.
+        The Stat, including its child count, is the one at `zxid`. The names are limited to children that still exist.
         """
 
         def listed(answer: Any) -> tuple[list[bytes], Stat, bool]:
@@ -129,15 +130,14 @@ class History:
         return sorted(name.decode("utf-8", "replace") for name in names), stat
 
     async def events(self, path: str, after_zxid: int) -> AsyncGenerator[tuple[list[PastEvent], int], None]:
-        """The events that a recursive watch of `path` would have got after `after_zxid`, in portions, up to the
-        server's newest.
+        """Yield, in batches, the events that a recursive watch of `path` would have received after `after_zxid`.
 
-        With each portion comes the zxid up to which the events are complete. What happened to znodes that are
-        gone today is shown to the user super only.
+        Each batch comes with the zxid up to which the events are complete, and the last one reaches the server's newest
+        zxid. Only the user super sees events of znodes that have since been deleted.
         """
 
         def told(answer: Any) -> tuple[list[PastEvent], int, int]:
-            """A portion, the zxid that it reaches to, and the server's newest."""
+            """Return a batch of events, the zxid up to which it is complete, and the server's newest zxid."""
             portion, looked_to, end = answer
             events = [
                 PastEvent(EventType(kind), self._chroot.to_user(where), zxid, time_ms)
@@ -152,10 +152,9 @@ class History:
             yield events, looked_to
 
     async def slices(self, zxid: int = NEWEST) -> AsyncGenerator[Slice, None]:
-        """The whole tree as of `zxid`, or of now.
+        """Yield the whole tree as of `zxid`, by default the newest, in slices.
 
-        Raises NoAuthError, before the first slice or later, where there is anything in it that this client may not
-        read.
+        Raises NoAuthError, possibly after some slices, if the tree has a znode that this client may not read.
         """
         after: bytes | None = None
         is_last = False
@@ -166,9 +165,9 @@ class History:
             yield piece
 
     async def segments(self, after_zxid: int) -> tuple[tuple[bytes, ...], bool]:
-        """Segments of the log that hold what follows `after_zxid`, byte for byte, and whether those were all.
+        """Return the raw log segments that hold the txns after `after_zxid`, and whether those were all.
 
-        For the user super only.
+        Only the user super may call this.
         """
         return await self._ask(
             Kind.SEGMENTS, lambda answer: (tuple(map(bytes, answer[0])), bool(answer[1])), after_zxid
@@ -196,7 +195,7 @@ class History:
         except (TypeError, ValueError, LookupError, AttributeError, StructError, ProtocolError) as error:
             if reply.code == 0:
                 raise HistoryError(_ODD) from error
-            answer = None  # a refusal that was not made where history is read says nothing more than its code
+            answer = None  # An error from outside the server's history code has only a code, and no text.
         if reply.code in _WITH_TEXT and isinstance(answer, str) and answer:
             raise HistoryError(answer)
         raise error_for(reply.code, path)

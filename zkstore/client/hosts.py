@@ -1,4 +1,4 @@
-"""The connect string: which servers, and below which znode. `host:port,host:port/chroot`, as every client takes it."""
+"""Parses the connect string that all ZooKeeper clients use: `host:port,host:port/chroot`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Address(NamedTuple):
 
 
 class ConnectString(NamedTuple):
-    """`chroot` is "" or an absolute path without a slash at its end; it stands in front of every path."""
+    """A parsed connect string. `chroot` is "" or an absolute path without a trailing slash."""
 
     addresses: tuple[Address, ...]
     chroot: str
@@ -42,10 +42,10 @@ class ConnectString(NamedTuple):
 
 
 def parse(text: str) -> ConnectString:
-    """Read a connect string; a host without port means 2181. Raises ConfigError and says what is wrong.
+    """Parse a connect string. The default port is 2181. Raises ConfigError, which says what is wrong.
 
-    It takes what people write: `zk://` before the servers, spaces or semicolons between them, the same chroot behind
-    each, a comma or slash at the end, and the quotes that an env file leaves around it all.
+    Common variations are accepted: a `zk://` prefix, spaces or semicolons between servers, the same chroot after each
+    server, a trailing comma or slash, and surrounding quotes left over from an env file.
     """
     bare = text.strip()
     if bare[:1] in ("'", '"') and bare[-1] == bare[0]:
@@ -69,7 +69,7 @@ def parse(text: str) -> ConnectString:
 
 
 def _split(bare: str, text: str) -> tuple[list[str], str]:
-    """The servers and the chroot. Other clients take all after the first slash for the chroot, servers included."""
+    """Return the servers and the chroot. Other clients treat everything after the first slash as the chroot."""
     before, slash, path = bare.partition("/")
     servers = _SEPARATORS.split(before)
     first, *later = _SEPARATORS.split(path)
@@ -77,7 +77,7 @@ def _split(bare: str, text: str) -> tuple[list[str], str]:
     is_repeated = bool(later) and len(chroots) == 1 and ("/" in later[-1] or chroots == {""})
     if is_repeated:
         return servers + [word.partition("/")[0] for word in later], f"/{first}".rstrip("/")
-    # A znode's name may have commas and spaces, too.
+    # A znode's name may also contain commas and spaces.
     if any(map(_WITH_PORT.fullmatch, later)) or ("," in path and ("/" in later[-1] or ":" not in servers[-1])):
         raise ConfigError(
             f"{text!r}: servers follow the chroot /{first}. All servers share one chroot; "

@@ -1,6 +1,6 @@
-"""ZooKeeper's operations as async methods, with str paths below the chroot and plain results.
+"""ZooKeeper's operations as async methods, with str paths relative to the chroot and plain Python results.
 
-They only need a session that carries them, of whatever kind; so nothing here knows of an event loop.
+They only need a `RequestSender`, so this module does not depend on any event loop.
 """
 
 from __future__ import annotations
@@ -66,10 +66,11 @@ _MAKE_PARENTS_TRIES_MAX: Final = 50
 
 
 class Operations:
-    """What can be asked of an ensemble.
+    """The operations that a client can perform on an ensemble.
 
-    Every method raises a RequestError when the server refuses (NoNodeError, BadVersionError, ...), ConnectionLossError
-    when the connection broke under way, and SessionLostError once the session is gone.
+    Every method raises a RequestError if the server rejects the request (NoNodeError, BadVersionError, ...),
+    ConnectionLossError if the connection broke while the request was in flight, and SessionLostError once the session
+    is gone.
     """
 
     def __init__(self, carrier: Carrier, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -80,7 +81,7 @@ class Operations:
 
     @property
     def acl(self) -> tuple[Acl, ...]:
-        """The ACL of new znodes for which you give none; `connect` sets it."""
+        """The default ACL for new znodes, as given to `connect`."""
         return self._acl
 
     def _acl_of(self, given: Sequence[Acl] | None) -> tuple[Acl, ...]:
@@ -88,7 +89,7 @@ class Operations:
 
     @property
     def history(self) -> History:
-        """What the ensemble tells of the past.
+        """Queries of the server's history; see `History`.
 
         facts = await client.history.facts()
         """
@@ -110,13 +111,14 @@ class Operations:
         ttl_ms: int | None = None,
         makepath: bool = False,
     ) -> str:
-        """Create a znode; return its path, which for a sequential one ends in the counter.
+        """Create a znode and return its path. The path of a sequential znode ends in its sequence number.
 
             path = await client.create("/jobs/job-", b"resize", sequential=True, makepath=True)
 
-        An `ephemeral` znode ends with the session, a `container` with its last child, and one with `ttl_ms` when it
-        has had no change and no child for so long. `makepath` creates missing parents, which last. If `acl` is not
-        open, everybody may list those and add to them, but only its owners may delete there.
+        An `ephemeral` znode is deleted with the session, and a `container` after its last child. One with `ttl_ms` is
+        deleted once it has had no change and no child for that long. `makepath` creates missing parents as persistent
+        znodes. If `acl` is not open, everybody may list those parents and add children, but only its owners may delete
+        there.
         """
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
@@ -145,7 +147,7 @@ class Operations:
         ttl_ms: int | None = None,
         makepath: bool = False,
     ) -> tuple[str, Stat]:
-        """As `create`, with the new znode's Stat. ZooKeeper 3.4 needs a second request for it.
+        """Like `create`, but also return the new znode's Stat. With ZooKeeper 3.4 that takes a second request.
 
         path, stat = await client.create_with_stat("/jobs/job-", sequential=True)
         """
@@ -168,18 +170,18 @@ class Operations:
         return created, stat
 
     async def ensure_path(self, path: str, *, container: bool = False, acl: Sequence[Acl] | None = None) -> None:
-        """Create `path` and the znodes above it, the chroot included, unless they exist.
+        """Create `path` and its ancestors, including the chroot, unless they exist.
 
             await client.ensure_path("/services/web")
 
-        With `container`, the server deletes those below the chroot once their last child is gone. A server without
-        containers gets plain znodes.
+        With `container`, the server deletes those below the chroot once their last child is gone. On a server without
+        container support, they are created as persistent znodes.
         """
         checked = self._acl_of(acl)
         await self._make_path(path, lambda _: checked, container)
 
     async def _make_path(self, path: str, acl_for: Callable[[str], tuple[Acl, ...]], container: bool) -> None:
-        """`acl_for` gets the server's path of each znode that is missing."""
+        """Create `path` and its missing ancestors. `acl_for` is called with the server path of each one."""
         whole = self._chroot.to_server(path).decode()
         outside = Operations(self._carrier, Chroot(""), self._watches)
         missing = [] if whole == "/" or await outside.exists(whole) else [whole]
@@ -199,12 +201,12 @@ class Operations:
                 container = False
                 continue
             except NoAuthError:
-                if not await outside.exists(each):  # another client, with more rights, may have been quicker
+                if not await outside.exists(each):  # A client with more permissions may have created it first.
                     raise
             missing.pop()
 
     async def set(self, path: str, data: bytes | None, *, version: int = -1) -> Stat:
-        """Replace a znode's data, if it has `version` (-1: any).
+        """Replace a znode's data if it has `version` (-1: any), and return its new Stat.
 
         stat = await client.set("/settings", b"fast", version=stat.version)
         """
@@ -214,12 +216,12 @@ class Operations:
         return (await self._ask(Opcode.SET_DATA, request.encode(), path, StatResponse.decode)).stat
 
     async def delete(self, path: str, *, version: int = -1, recursive: bool = False) -> None:
-        """Delete a znode, if it has `version` (-1: any). It must have no children, unless `recursive` is set.
+        """Delete a znode if it has `version` (-1: any). It must have no children, unless `recursive` is set.
 
             await client.delete("/jobs", recursive=True)
 
-        A recursive delete is not atomic: children go first, and after an error the rest stays. It takes along what
-        other clients create meanwhile, and raises NotEmptyError if they never stop.
+        A recursive delete is not atomic: children are deleted first, and after an error the rest remains. It also
+        deletes what other clients create meanwhile, and raises NotEmptyError if they keep creating znodes.
         """
         arguments.version_of(version, path)
         if recursive:
@@ -238,7 +240,7 @@ class Operations:
         return (await self._ask(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
 
     def transaction(self) -> Transaction:
-        """Several writes that happen together or not at all.
+        """Return a transaction: several writes that are applied together or not at all.
 
             await client.transaction().delete("/todo/7").create("/done/7").commit()
 
@@ -249,7 +251,7 @@ class Operations:
     # --- reads ------------------------------------------------------------------------------------
 
     async def get(self, path: str, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
-        """A znode's data (None is null, which is not empty) and Stat. `watch` hears once of a change or deletion.
+        """Return a znode's data (None if null) and Stat. `watch` fires once, when the znode is changed or deleted.
 
         data, stat = await client.get("/settings")
         """
@@ -257,7 +259,7 @@ class Operations:
         return response.data, response.stat
 
     async def exists(self, path: str, *, watch: EventReceiver | None = None) -> Stat | None:
-        """A znode's Stat, or None. `watch` hears once of its creation, change or deletion.
+        """Return a znode's Stat, or None. `watch` fires once, when the znode is created, changed or deleted.
 
         is_paused = await client.exists("/paused") is not None
         """
@@ -267,7 +269,7 @@ class Operations:
             return None
 
     async def children(self, path: str, *, watch: EventReceiver | None = None) -> list[str]:
-        """The names of a znode's children, sorted. `watch` hears once when one comes or goes, or of its deletion.
+        """Return the sorted names of a znode's children. `watch` fires once, when they change or it is deleted.
 
         names = await client.children("/jobs")
         """
@@ -276,7 +278,7 @@ class Operations:
     async def children_of(
         self, paths: Sequence[str], *, watch: EventReceiver | None = None
     ) -> list[list[str] | RequestError]:
-        """As `children` for each of many znodes, all under way at once; what it would raise stands in the list.
+        """Like `children` for many znodes, with pipelined requests. Errors are returned in the list, not raised.
 
         todo, done = await client.children_of(["/todo", "/done"])
         """
@@ -300,7 +302,7 @@ class Operations:
         return listings
 
     async def children_and_stat(self, path: str, *, watch: EventReceiver | None = None) -> tuple[list[str], Stat]:
-        """As `children`, with the parent's Stat.
+        """Like `children`, but also return the parent's Stat.
 
         names, stat = await client.children_and_stat("/jobs")
         """
@@ -308,7 +310,7 @@ class Operations:
         return _names(response.children), response.stat
 
     async def get_acl(self, path: str) -> tuple[tuple[Acl, ...], Stat]:
-        """A znode's ACL and Stat.
+        """Return a znode's ACL and Stat.
 
         acl, stat = await client.get_acl("/settings")
         """
@@ -318,7 +320,7 @@ class Operations:
         return acl, response.stat
 
     async def get_config(self, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
-        """The ensemble's members as text, and the Stat of the znode that holds it; the chroot plays no part.
+        """Return the ensemble's configuration as text, and the Stat of its znode. The chroot does not apply.
 
         members, stat = await client.get_config()
         """
@@ -336,30 +338,30 @@ class Operations:
         members: str | None = None,
         from_version: int = -1,
     ) -> tuple[bytes | None, Stat]:
-        """Change the ensemble's members; its new ones as text, and the Stat of the znode that holds them.
+        """Change the ensemble's members. Returns the new configuration as text, and the Stat of its znode.
 
             await client.reconfigure(joining="server.4=zk4:2888:3888;2181", leaving="1")
 
-        `joining` has server lines and `leaving` server numbers, with commas between them; or `members` has all server
-        lines. `from_version` is the version (a zxid) that the members must have now, -1 any. Raises
-        ReconfigDisabledError where the servers do not allow it, UnimplementedError from a server that stands alone.
+        `joining` is a comma-separated list of server lines, and `leaving` one of server ids. Alternatively, `members`
+        has all server lines. `from_version` is the version (a zxid) that the configuration must have now, or -1 for
+        any. Raises ReconfigDisabledError if the servers do not allow it, and UnimplementedError on a standalone server.
         """
         body = ReconfigRequest(joining, leaving, members, from_version).encode()
         response = await self._ask(Opcode.RECONFIG, body, None, DataResponse.decode)
         return response.data, response.stat
 
     async def ephemerals(self, prefix: str = "/") -> list[str]:
-        """Paths of this session's ephemeral znodes that begin with `prefix` as text, sorted.
+        """Return the sorted paths of this session's ephemeral znodes that start with the string `prefix`.
 
         paths = await client.ephemerals("/workers")
         """
         request = PathRequest(self._chroot.to_server(prefix, is_beginning=True))
         response = await self._ask(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
-        # The server compares text: below the chroot /app it finds those of /apple, too.
+        # The server compares strings, so with the chroot /app it also finds those below /apple.
         return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.holds(path))
 
     async def descendant_count(self, path: str) -> int:
-        """How many znodes are below `path`, at any depth; not those below a znode that you may not read.
+        """Return how many znodes are below `path`, at any depth, except those below a znode that you may not read.
 
         count = await client.descendant_count("/jobs")
         """
@@ -368,7 +370,7 @@ class Operations:
         return response.number
 
     async def sync(self, path: str = "/") -> None:
-        """Wait until the server has all that was committed before; later reads of this client show it.
+        """Wait until the server has caught up with the leader, so that later reads see all earlier commits.
 
         await client.sync()
         data, stat = await client.get("/settings")
@@ -377,9 +379,9 @@ class Operations:
         await self._ask(Opcode.SYNC, request.encode(), path, nothing)
 
     async def _drop_abandoned_watch(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
-        """Tell the server to stop watching `path`, if all who asked for that kind have closed their watches.
+        """Remove the server's watch of this kind on `path`, if all of its receivers are closed.
 
-        A watch that another task sets just then gets DATA_WATCH_REMOVED or CHILD_WATCH_REMOVED.
+        A watch that another task sets at the same time gets DATA_WATCH_REMOVED or CHILD_WATCH_REMOVED.
         """
         server_path = self._chroot.to_server(path)
 
@@ -388,7 +390,7 @@ class Operations:
                 self._watches.remove(kind, server_path)
 
         if self._watches.is_abandoned(server_path, kind):
-            # No refusal matters: the watch has fired, or the server is too old. A new connection starts without it.
+            # Errors do not matter: the watch has fired, or the server is too old. A new connection starts without it.
             with suppress(ConnectionLossError):
                 body = RemoveWatchesRequest(server_path, kind).encode()
                 await self._carrier.request(Opcode.REMOVE_WATCHES, body, forget)
@@ -396,10 +398,10 @@ class Operations:
     # --- identities -------------------------------------------------------------------------------
 
     async def add_auth(self, scheme: str, credential: bytes | None) -> None:
-        """Prove an identity on this connection. A refusal ends the session's use for good.
+        """Authenticate on this connection. If the server rejects the credential, the session can no longer be used.
 
-        `credential` is user:password for the schemes digest and sasl; None where a scheme needs nothing, as x509 does.
-        With None sasl shows a Kerberos ticket.
+        `credential` is user:password for the schemes digest and sasl, and None for a scheme that needs none, such as
+        x509. With None, sasl uses a Kerberos ticket.
         """
         arguments.check_identity((scheme, credential))
         if scheme == sasl_login.SCHEME:
@@ -408,14 +410,14 @@ class Operations:
         await self._ask(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, nothing)
 
     async def who_am_i(self) -> list[ClientInfo]:
-        """The identities of this connection.
+        """Return the identities with which this connection is authenticated.
 
         identities = await client.who_am_i()
         """
         response = await self._ask(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
         return list(response.identities)
 
-    # --- how it is asked --------------------------------------------------------------------------
+    # --- sending requests -------------------------------------------------------------------------
 
     def _read(
         self, opcode: Opcode, path: str, watch: EventReceiver | None, kind: PathWatch, decode: Callable[[Reader], T]
@@ -456,7 +458,7 @@ class Operations:
 
     def _watch_existence(self, path: bytes, watch: EventReceiver) -> Callable[[int], None]:
         def note(code: int) -> None:
-            if code in (0, NoNodeError.code):  # a watch on what is not there waits for its creation
+            if code in (0, NoNodeError.code):  # A watch on a missing znode waits for its creation.
                 self._watches.add(PathWatch.DATA if code == 0 else PathWatch.EXIST, path, watch)
 
         return note
@@ -467,4 +469,4 @@ def _names(children: Iterable[bytes]) -> list[str]:
 
 
 def nothing(_: Reader) -> None:
-    """The body of an answer that says nothing more."""
+    """Decode a reply whose body is not needed."""

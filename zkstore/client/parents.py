@@ -1,7 +1,7 @@
-"""The znodes that a client creates on the way to the one that it was asked for, and their ACL.
+"""Creates a znode's missing parents, and chooses their ACL.
 
-Only a parent's ACL says who may create and delete its children. So an open parent would let a stranger replace a
-secret, and a private one would keep the next team from creating anything beside it.
+The parent's ACL alone decides who may create and delete its children. An open parent would let anybody replace a
+secret, and a private one would keep other teams from creating anything beside it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _SHARED: Final = Acl(READ | CREATE, "world", "anyone")
 
 
 class PathMaker(Protocol):
-    """What is needed of `Operations`, which creates parents by this rule too."""
+    """The part of `Operations` that this module needs. `Operations` itself imports this module."""
 
     _chroot: Chroot
 
@@ -24,10 +24,10 @@ class PathMaker(Protocol):
 
 
 def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
-    """The ACL for the parents of a znode with `acl`: everybody may list and add children, and its owners may do all.
+    """Return the ACL for the parents of a znode with `acl`: anybody may list and add children, and owners may do all.
 
-    The owners are those who may administer the znode; failing that, those who may write it; failing that, all it names.
-    Anybody else whom `acl` names keeps those rights.
+    The owners are the identities that may administer the znode. If there are none, they are those that may write it, or
+    else all that `acl` names. Other identities in `acl` keep their permissions.
     """
     named = [each for each in acl if each.scheme != "world"]
     if not named or any(each.perms & ADMIN for each in acl if each.scheme == "world"):
@@ -37,12 +37,12 @@ def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
 
 
 async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
-    """Create what is missing above `path`, where a znode with `acl` is to be created."""
+    """Create the missing ancestors of `path`, where a znode with `acl` is about to be created."""
     shared = acl_of_parents(acl)
     await ops._make_path(path.rpartition("/")[0] or "/", lambda _: shared, container)
 
 
 async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
-    """Create `path`, which is a recipe's `home` or below it. From `home` down the znodes get `acl` itself."""
+    """Create `path`, which is a recipe's `home` or below it. `home` and the znodes below it get `acl` itself."""
     shared, length = acl_of_parents(acl), len(ops._chroot.to_server(home).decode())
     await ops._make_path(path, lambda each: shared if len(each) < length else acl, container)

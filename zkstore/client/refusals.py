@@ -1,4 +1,4 @@
-"""The exception for a code in a reply, with the mistake that usually leads to it. A server sends only the code."""
+"""Turns a reply's error code into an exception that names the likely cause, since a server sends only the code."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _REASONS: Final = {
 
 
 def error_for(code: int, path: str | None, opcode: int | None = None, chroot: str = "") -> ZkStoreError:
-    """`path` is the user's. With the request's `opcode`, the message gives the reason."""
+    """Return the exception for `code`. `path` is the user's path. With `opcode`, the message names the likely cause."""
     kind = RequestError.by_code.get(code)
     if kind is None:
         return ClientError(f"the server answered with code {code}" + (f" for {path}" if path else ""))

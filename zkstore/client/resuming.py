@@ -1,8 +1,8 @@
-"""A stream of events that starts at a past zxid and goes on live: none is missing, and none comes twice.
+"""A watch that starts at a past zxid and continues live, without missing or repeating an event.
 
-A recursive watch is left first, and its events wait; then the server tells what happened up to a zxid, and from the
-watch come only those after it. After a lost connection the server, this one or another, tells again what happened
-since; a server's watches know nothing of the time before.
+It first sets a recursive watch and buffers its events. Then it replays the server's history up to some zxid, and
+delivers only the watch events after that. Watches do not cover the time without a connection, so after each reconnect
+it replays the history since the last event, from whichever server it is connected to.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ _LOOK_S: Final = 0.5
 
 
 class Resumption:
-    """One stream. `tell` gets each event, of `path` and below, after `after_zxid`."""
+    """Calls `tell` with each event at or below `path` after `after_zxid`."""
 
     def __init__(self, client: Client, path: str, after_zxid: int, tell: Callable[[WatchEvent], None]) -> None:
         self._client = client
         self._path = path
         self._tell = tell
-        self._complete_to = after_zxid  # all events up to there were delivered,
-        self._partial_zxid = 0  # and of this one, after it,
-        self._partial: list[tuple[int, str]] = []  # these
-        self._connection = -1  # on which that was so
+        self._complete_to = after_zxid  # All events up to this zxid were delivered.
+        self._partial_zxid = 0  # a later txn whose events may be delivered only in part
+        self._partial: list[tuple[int, str]] = []  # the events of that txn that were delivered
+        self._connection = -1  # the connection on which the history was last replayed
 
     async def run(self) -> None:
-        """Until cancelled. Raises HistoryError, RequestErrors, SessionLostError and WatchOverflowError."""
+        """Run until cancelled. Raises HistoryError, RequestError, SessionLostError or WatchOverflowError."""
         client = self._client
         with Watch() as watch:
             while True:
@@ -56,7 +56,7 @@ class Resumption:
                     event = await watch.receive()
 
     async def _catch_up(self) -> None:
-        """Tell what the server knows to have happened, up to what it knows now; once on each connection."""
+        """Replay the history up to the server's newest zxid, once per connection."""
         while self._connection != self._client.connections:
             connection = self._client.connections
             try:
@@ -71,8 +71,7 @@ class Resumption:
             self._connection = connection
 
     def _tell_once(self, event: WatchEvent) -> None:
-        """Deliver only the rest of a txn whose events were delivered in part: the server may leave out some of
-        those."""
+        """Deliver a replayed event, unless it was delivered live. The replay may omit some of the live events."""
         event_key = event.type, event.path
         if event.zxid == self._partial_zxid and event_key in self._partial:
             self._partial.remove(event_key)

@@ -1,4 +1,4 @@
-"""Which errors may pass by themselves, and how long `retry` pauses after one."""
+"""Defines which errors are transient, and the backoff of `Client.retry`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _PAUSE_S_MAX: Final = 2.0
 
 
 class Retries:
-    """The tries of one call of `retry`."""
+    """Counts the tries of one call of `retry`, and computes its backoff."""
 
     def __init__(self, function: object, tries_max: int | None) -> None:
         if not callable(function):
@@ -43,7 +43,7 @@ class Retries:
         self._tries = 0
 
     def pause_s(self, error: Exception, *, has_client_ended: bool) -> float:
-        """How long to wait after a try that has failed. Raises `error` if there is to be no other."""
+        """Return how long to wait after a failed try. Raises `error` if no further try is allowed."""
         self._tries += 1
         if has_client_ended:
             raise error

@@ -1,4 +1,4 @@
-"""A term: the life of one session, as the recipes that depend on it see it."""
+"""The session lease: how long one session is certain to last, for the recipes that depend on it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class _WithinLife:
-    """Carries requests in one session and in no later one."""
+    """A `RequestSender` that sends requests only in one session, never in a later one."""
 
     def __init__(self, session: Session, life: Lifetime) -> None:
         self._session = session
@@ -38,7 +38,7 @@ class _WithinLife:
 
 
 class Term:
-    """The life of one session, for building a recipe of your own. `Client.term` gives it.
+    """A lease on one session, for building your own recipes. `Client.term` returns it.
 
         term = await client.term()
         await term.client.create("/owner", ephemeral=True)
@@ -49,7 +49,7 @@ class Term:
 
     Attributes:
         session_id: the session's id.
-        client: operations that are sent only within this session. After its end they raise SessionLostError.
+        client: operations that are sent only within this session. After it ends, they raise SessionLostError.
     """
 
     def __init__(self, session: Session, life: Lifetime, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -60,21 +60,21 @@ class Term:
 
     @property
     def time_left_s(self) -> float:
-        """For how long no server can expire the session; 0 once it is over."""
+        """How long the session is certain to last; 0 once it is over."""
         return self._life.time_left_s
 
     @property
     def is_over(self) -> bool:
-        """Whether the session has ended or is past its deadline. It reads the clock, so it is right after a pause."""
+        """Whether the session has ended or is past its deadline. It reads the clock, so it is correct after a pause."""
         return self._life.time_left_s == 0
 
     @property
     def _is_closed(self) -> bool:
-        """Whether the program has closed the client, so that what ends with it is no cause for a warning."""
+        """Whether the program has closed the client. Losses that follow need no warning."""
         return self._session.is_closed
 
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Call `callback` in the loop when the term ends, or now if it has. Returns a function that undoes this."""
+        """Call `callback` in the loop when the session ends, or now if it has. Returns a function to undo this."""
         self._session.heed_deadline()
         if self._life.failure is not None:
             callback()
@@ -88,7 +88,7 @@ class Term:
         return undo
 
     async def confirm(self) -> None:
-        """Return once the leader is known to have heard of the session lately. Raises SessionLostError.
+        """Wait until the leader is known to have heard from the session recently. Raises SessionLostError.
 
         Call it before you act on something that you have only read. It returns at once after a recent write.
         """
@@ -101,9 +101,9 @@ class Term:
 
     @contextmanager
     def relied_on(self) -> Iterator[None]:
-        """Within this block, only answers that have passed the leader move the deadline.
+        """Within this block, only requests that the leader has confirmed extend the deadline.
 
-        The client makes an empty write eight times per timeout to get such answers, unless you write anyway.
+        To get such confirmations, the client sends an empty write eight times per timeout, unless you write anyway.
         """
         session, deadline = self._session, self._life.deadline
         session.heed_deadline()
@@ -112,5 +112,5 @@ class Term:
         try:
             yield
         finally:
-            session.heed_deadline()  # or the laxer deadline would revive a term that is over
+            session.heed_deadline()  # Otherwise the laxer deadline would revive a lease that has expired.
             deadline.stop_relying()

@@ -1,4 +1,4 @@
-"""Writes as records: the choice of opcode for a create, and transactions of several writes."""
+"""Builds write requests: it chooses the opcode of a create, and collects several writes into a transaction."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRe
 from zkstore.wire.responses import CreatedResponse, PathResponse, StatResponse
 
 _PART_BYTES_MAX: Final = 500_000
-"""Half of what a server takes by default: the rest is for what stands between the writes, and for a chroot."""
+"""Half of a server's default request limit. The rest is left for the writes' headers and for a chroot."""
 
 T = TypeVar("T")
 
 
 def in_parts(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int) -> Iterator[list[T]]:
-    """So many writes at a time, or fewer where they are so long that a server would not take the request."""
+    """Split `writes` into batches of at most `count_max`, or fewer if a server would reject a request that large."""
     part: list[T] = []
     size = 0
     for write in writes:
@@ -49,14 +49,14 @@ def create_operation(
     container: bool = False,
     ttl_ms: int | None = None,
 ) -> Op:
-    """The opcode and record of a create. Raises BadArgumentsError for kinds that exclude each other."""
+    """Return the opcode and record of a create. Raises BadArgumentsError for options that exclude each other."""
     if sum((ephemeral, container, ttl_ms is not None)) > 1:
         raise BadArgumentsError(path, reason="give only one of ephemeral, container and ttl_ms")
     if container and sequential:
         raise BadArgumentsError(path, reason="a container cannot be sequential")
     server_path, data = chroot.to_server(path, is_beginning=sequential), arguments.data_of(data)
     if sequential and path == "/" and chroot.prefix:
-        server_path += b"/"  # or the counter would continue the chroot's own name, and the znode stand beside it
+        server_path += b"/"  # Otherwise the number would extend the chroot's own name, and create a sibling of it.
     if ttl_ms is not None:
         arguments.check_ttl_ms(ttl_ms, path)
         mode = CreateMode.TTL_SEQUENTIAL if sequential else CreateMode.TTL
@@ -71,14 +71,14 @@ def create_operation(
 
 
 class Transaction:
-    """Collects writes; `commit`, or the end of a block without an error, sends them as one. Nothing happens before.
+    """Collects writes, and sends them as one multi on `commit`, or at the end of a block without an error.
 
         async with client.transaction() as transaction:
             transaction.check("/settings", version=3)
             transaction.set("/report", b"done")
 
     Attributes:
-        results: what the last commit has returned.
+        results: the results of the last commit.
     """
 
     def __init__(self, session: Carrier, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -106,7 +106,7 @@ class Transaction:
         self._is_in_block = True
 
     def _leave_block(self) -> None:
-        """Forget the writes, or the end of a lock's block would commit those of a body that has failed."""
+        """Discard the writes, or the end of a lock's block would commit those of a failed body."""
         self._ops, self._paths, self._is_in_block, self._is_unsent = [], [], False, False
 
     def __len__(self) -> int:
@@ -150,20 +150,20 @@ class Transaction:
         )
 
     def check(self, path: str, *, version: int = -1) -> Transaction:
-        """Fail the whole unless the znode is there with `version` (-1: with any); the result is None."""
+        """Fail the transaction unless the znode exists with `version` (-1: any); the result is None."""
         return self._add(
             path,
             Op(Opcode.CHECK, CheckVersionRequest(self._chroot.to_server(path), arguments.version_of(version, path))),
         )
 
     async def commit(self) -> list[str | Stat | None]:
-        """Do it all; return one result per write, in order.
+        """Apply all writes atomically, and return one result per write, in order.
 
-        Raises the RequestError of the first write that could not be done, with a note saying which one; then none was.
+        If a write fails, none is applied, and its RequestError is raised with a note that says which write it was.
         """
         ops, paths = tuple(self._ops), tuple(self._paths)
         values = self._values(await self._send(ops), paths)
-        if self._is_in_block:  # Its end commits only what is added from now on.
+        if self._is_in_block:  # The end of the block then commits only what is added from now on.
             del self._ops[: len(ops)], self._paths[: len(ops)]
         return values
 

@@ -1,7 +1,7 @@
-"""Watches on the client's side: the table that finds whom an event concerns.
+"""The client's table of watches, which routes each event to its receivers.
 
-The server forgets everything with the connection, so the table is also what `setWatches` is made of after a reconnect.
-Paths in the table are the server's, in bytes; those in events are the user's, below the chroot.
+A server drops its watches with the connection, so the table also builds the `setWatches` requests after a reconnect.
+Paths in the table are the server's, as bytes. Paths in events are the user's, relative to the chroot.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zkstore.wire.responses import WatcherEvent
 
 
 class WatchEvent(NamedTuple):
-    """One event. `zxid` is the change that fired it, or -1 where the server does not say.
+    """A watch event. `zxid` is the txn that fired it, or -1 if the server does not report that.
 
     event = await watch.receive()
     if event.type is EventType.NODE_DELETED:
@@ -35,19 +35,19 @@ class WatchEvent(NamedTuple):
 
 
 class EventReceiver(Protocol):
-    """What receives events; to users it is a `Watch`."""
+    """The interface of anything that receives watch events, such as a `Watch`."""
 
     closed: bool
 
     def put(self, event: WatchEvent) -> None:
-        """One more event."""
+        """Receive an event."""
 
     def fail(self, error: ClientError) -> None:
-        """No more events, because of `error`."""
+        """End the watch with `error`."""
 
 
 class PathWatch(Enum):
-    """How a path is watched."""
+    """The kind of watch on a path."""
 
     DATA = "data"
     EXIST = "exist"
@@ -81,11 +81,11 @@ _REMOVAL_EVENT = {
 
 
 class WatchTable:
-    """Every watch of one session. `to_user` turns a server's path into the user's.
+    """All watches of one session. `to_user` converts a server path to the user's.
 
     Attributes:
-        fragile: recursive watches, with their paths, that fail when another kind of watch is left on the same znode's
-            data. Before 3.9, Apache's servers silently replace the one by the other.
+        fragile: recursive watches, with their paths, that must fail when another kind of watch is set on the same
+            znode's data. Before 3.9, Apache's servers silently replace the one with the other.
     """
 
     def __init__(self, to_user: Callable[[bytes], str]) -> None:
@@ -94,16 +94,18 @@ class WatchTable:
         self._watches: dict[PathWatch, defaultdict[bytes, set[EventReceiver]]] = {
             kind: defaultdict(set) for kind in PathWatch
         }
-        self._told_of_end: WeakSet[EventReceiver] = WeakSet()  # also those whose one event has come
-        self._retold = 0  # requests of `set_watches` without an answer; until then the server tells what was missed,
-        self._gone: set[bytes] = set()  # and of a znode that is gone twice: for its data and for its children
+        # every receiver, including those whose one-shot watch has fired
+        self._told_of_end: WeakSet[EventReceiver] = WeakSet()
+        # The `set_watches` requests in flight. Until their replies, the server sends the events that were missed.
+        self._retold = 0
+        # Deletions seen in that time. The server reports each twice: for the data watch and for the children watch.
+        self._gone: set[bytes] = set()
 
     def add(self, kind: PathWatch, path: bytes, watch: EventReceiver) -> None:
-        """Note that the server now watches `path` for `watch`."""
+        """Record that the server now watches `path` for `watch`."""
         watches = self._watches[kind][path]
-        if (
-            len(watches).bit_count() < 2
-        ):  # From time to time, because a caller that waits with a timeout brings a new Watch each time.
+        # Prune closed receivers now and then, because a caller that waits with a timeout adds a new Watch each time.
+        if len(watches).bit_count() < 2:
             watches -= {each for each in watches if each.closed}
         watches.add(watch)
         self._told_of_end.add(watch)
@@ -112,16 +114,16 @@ class WatchTable:
                 each.fail(ClientError("another watch of the same znode may have replaced this one"))
 
     def has(self, path: bytes) -> bool:
-        """Whether an open receiver watches `path`."""
+        """Return whether an open receiver watches `path`."""
         return any(not watch.closed for table in self._watches.values() for watch in table.get(path, ()))
 
     def paths(self) -> list[str]:
-        """The user's paths that an open receiver watches, sorted."""
+        """Return the sorted user paths that open receivers watch."""
         watched = {path for table in self._watches.values() for path in table}
         return sorted(self._to_user(path) for path in watched if self.is_watched(path))
 
     def forget(self, watch: EventReceiver) -> None:
-        """Drop a receiver from all paths at once, without a word to it or to the server."""
+        """Remove a receiver from all paths, without notifying it or the server."""
         self.fragile.pop(watch, None)
         for table in self._watches.values():
             for path in [path for path, watches in table.items() if watch in watches]:
@@ -130,11 +132,11 @@ class WatchTable:
                     del table[path]
 
     def is_watched(self, path: bytes) -> bool:
-        """Whether any receiver waits for events of `path`."""
+        """Return whether any open receiver watches `path`."""
         return any(not watch.closed for table in self._watches.values() for watch in table.get(path, ()))
 
     def fire(self, event: WatcherEvent, zxid: int) -> None:
-        """Give an event to each receiver that it concerns, once, and forget the one-shot ones among them."""
+        """Deliver an event once to each matching receiver, and remove the one-shot watches that it fires."""
         if event.path is None or event.type not in _FIRED or (self._retold and self._is_repeated(event)):
             return
         concerned: set[EventReceiver] = set()
@@ -161,11 +163,11 @@ class WatchTable:
         return False
 
     def note_retold(self) -> None:
-        """One of the requests of `set_watches` is answered."""
+        """Record the reply to one of the requests from `set_watches`."""
         self._retold -= 1
 
     def remove(self, what: WatchKind, path: bytes) -> bool:
-        """Forget the watches of `path` that `what` means, and tell each; False if there were none."""
+        """Remove the watches of kind `what` on `path`, and notify each. Returns False if there were none."""
         removals: set[tuple[EventReceiver, EventType]] = set()
         for kind in _REMOVED[what]:
             removals |= {(watch, _REMOVAL_EVENT[kind]) for watch in self._watches[kind].pop(path, set())}
@@ -174,7 +176,7 @@ class WatchTable:
         return bool(removals)
 
     def is_abandoned(self, path: bytes, kind: WatchKind = WatchKind.DATA) -> bool:
-        """Whether the server watches the data, or the children, of `path` only for receivers that are closed."""
+        """Return whether the server's data or children watch on `path` has only closed receivers left."""
         found = [self._watches[each][path] for each in _REMOVED[kind] if path in self._watches[each]]
         return bool(found) and all(watch.closed for watches in found for watch in watches)
 
@@ -186,7 +188,7 @@ class WatchTable:
             table.clear()
 
     def set_watches(self, relative_zxid: int) -> Iterator[tuple[Opcode, bytes]]:
-        """The requests (opcode, body) that bring a new connection to watch all of this, in bounded pieces."""
+        """Yield the requests (opcode, body), each of bounded size, that restore all watches on a new connection."""
         self._retold, self._gone = 0, set()
         for piece in self._pieces():
             self._retold += 1
@@ -203,7 +205,7 @@ class WatchTable:
         size = 0
         for kind, table in self._watches.items():
             for path in [path for path, watches in table.items() if all(watch.closed for watch in watches)]:
-                del table[path]  # the receiver is closed
+                del table[path]  # All its receivers are closed.
             for path in table:
                 if size + len(path) > SET_WATCHES_BYTES_MAX and piece:
                     yield piece

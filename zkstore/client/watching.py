@@ -1,4 +1,4 @@
-"""A watch as the user holds it: events wait in it until they are taken."""
+"""`Watch`, the object from which users receive watch events."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from zkstore.limits import WATCH_EVENTS_MAX
 
 
 class Watch(Mailbox[WatchEvent]):
-    """Events to come, in the order of the changes: `async for event in watch`, or `await watch.receive()`.
+    """A stream of events, in the order of the changes: use `async for event in watch`, or `await watch.receive()`.
 
         with Watch() as watch:
             data, stat = await client.get("/settings", watch=watch)
             event = await watch.receive()
 
-    One Watch may be given to any number of reads. It ends with SessionLostError when the session is lost, with
-    WatchOverflowError when `WATCH_EVENTS_MAX` events lay untaken, and quietly after `close()`. A persistent watch
-    stays on the server until it is removed or the client closes.
+    You may pass one Watch to any number of reads. It ends with SessionLostError when the session is lost, with
+    WatchOverflowError when `WATCH_EVENTS_MAX` events are unread, and without an error after `close()`. A persistent
+    watch stays on the server until it is removed or the client closes.
     """
 
     def put(self, event: WatchEvent) -> None:
-        """For the client: one more event."""
+        """For the client: add an event."""
         if len(self._items) < WATCH_EVENTS_MAX:
             self.send_nowait(event)
         else:
@@ -30,7 +30,7 @@ class Watch(Mailbox[WatchEvent]):
             )
 
     def fail(self, error: ClientError) -> None:
-        """For the client: no more events, because of `error`."""
+        """For the client: end the watch with `error`."""
         if not self.closed:
             self._error = error
             self.close()

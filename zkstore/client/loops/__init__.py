@@ -1,7 +1,7 @@
-"""What the client needs of an event loop besides anyio: a cheap way to wait, tasks without a parent, a clock, sockets.
+"""The event loop primitives that the client needs beyond anyio: cheap waiting, detached tasks, a clock and sockets.
 
-anyio's events and streams cost more than the rest of a request, and its tasks must end in the task that began them.
-`asyncio_loop` and `trio_loop` supply each loop's own; only the one that runs is imported.
+anyio's events and streams cost more than the rest of a request, and its tasks cannot outlive their parent.
+`asyncio_loop` and `trio_loop` implement these primitives natively. Only the module for the running loop is imported.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class Latch(Protocol):
-    """One task awaits it, once. It has the methods of asyncio's Future, which serves as it is."""
+    """A one-time signal that a single task awaits. asyncio's Future satisfies this protocol as it is."""
 
     def done(self) -> bool: ...
 
@@ -35,13 +35,13 @@ class Latch(Protocol):
 
 
 def release(latch: Latch | None) -> None:
-    """Wake the task that waits, if there still is one."""
+    """Wake the task that awaits `latch`, unless it is done already."""
     if latch is not None and not latch.done():
         latch.set_result(None)
 
 
 class ByteStream(Protocol):
-    """Bytes in both directions, as trio's streams have them."""
+    """A bidirectional byte stream with trio's interface."""
 
     async def send_all(self, data: bytes, /) -> None: ...
 
@@ -51,42 +51,42 @@ class ByteStream(Protocol):
 
 
 class Loop(Protocol):
-    """One run of an event loop."""
+    """The interface to one running event loop."""
 
     broken: tuple[type[Exception], ...]
-    """What its streams raise when they are broken or closed."""
+    """The exceptions that its streams raise when they are broken or closed."""
     now: Callable[[], float]
-    """`clock_s`, or the clock of a test. Any thread may call it."""
+    """The clock: `clock_s`, or a test's mock clock. Any thread may call it."""
 
     def latch(self) -> Latch: ...
 
     def is_current(self) -> bool:
-        """Whether the caller runs in this loop."""
+        """Return whether the caller runs in this loop."""
 
     def spawn(self, function: Callable[[], Coroutine[Any, Any, None]], on_done: Callable[[], None]) -> None:
-        """Start a task that belongs to no other task."""
+        """Start a detached task, which has no parent task."""
 
     async def wait(self, latch: Any, timeout_s: float) -> None:
-        """Await the latch, but no longer than that."""
+        """Await `latch` for at most `timeout_s`."""
 
     async def addresses_of(self, host: str, port: int) -> list[str]:
-        """The numeric addresses of a name."""
+        """Resolve a host name to its IP addresses."""
 
     async def open_tcp(self, host: str, port: int) -> ByteStream: ...
 
     async def adopt(self, connected: socket.socket) -> ByteStream: ...
 
     async def start_tls(self, stream: Any, context: ssl.SSLContext, host: str) -> ByteStream:
-        """Shake hands on a stream from `open_tcp`, which is closed if that fails."""
+        """Do the TLS handshake on a stream from `open_tcp`. The stream is closed if that fails."""
 
 
 def running() -> str | None:
-    """The name of the caller's loop, asyncio or trio; None outside of both. It imports neither."""
+    """Return "asyncio" or "trio" for the caller's loop, or None outside of a loop. It imports neither library."""
     trio, asyncio = sys.modules.get("trio"), sys.modules.get("asyncio")
     if trio is not None:
         try:
             trio.lowlevel.current_task()
-        except (RuntimeError, AttributeError):  # AttributeError: another thread is still importing it
+        except (RuntimeError, AttributeError):  # AttributeError means that another thread is still importing trio.
             pass
         else:
             return "trio"
@@ -96,7 +96,7 @@ def running() -> str | None:
 
 
 def current() -> Loop:
-    """The loop in which the caller runs."""
+    """Return the loop in which the caller runs."""
     name = running()
     if name == "trio":
         from zkstore.client.loops.trio_loop import TrioLoop
@@ -110,7 +110,7 @@ def current() -> Loop:
 
 
 class Task:
-    """A task that belongs to no other, so any task may cancel it and wait for it. `function` handles its own errors."""
+    """A detached task, which any other task may cancel and join. `function` must handle its own errors."""
 
     __slots__ = ("_function", "_loop", "_scope", "_waiters", "is_done")
 
@@ -135,7 +135,7 @@ class Task:
         self._scope.cancel()
 
     async def join(self) -> None:
-        """Wait for its end, whatever happens. Ctrl-C or asyncio's cancellation is raised afterwards."""
+        """Wait for the task to end. A Ctrl-C or asyncio cancellation that arrives meanwhile is raised afterwards."""
         interruption: BaseException | None = None
         with anyio.CancelScope(shield=True):
             while not self.is_done:
@@ -149,17 +149,17 @@ class Task:
 
 
 def wants_trio() -> bool:
-    """Whether the caller expects trio's channels and errors. Outside of a loop, a program that has loaded trio does."""
+    """Return whether to use trio's channels and errors. Outside of a loop, that is so if trio is imported."""
     return "trio" in sys.modules and running() != "asyncio"
 
 
 def end_of_channel() -> type[Exception]:
-    """What a channel raises after its last item."""
+    """Return the exception type that a channel raises after its last item."""
     return sys.modules["trio"].EndOfChannel if wants_trio() else anyio.EndOfStream
 
 
 class Mailbox(Generic[T]):
-    """Items that wait until they are taken. It can be made outside of a loop, and raises the running loop's errors."""
+    """An unbounded channel. It can be created outside of a loop, and raises the running loop's exception types."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
@@ -168,7 +168,7 @@ class Mailbox(Generic[T]):
         self.closed = False
 
     async def receive(self) -> T:
-        """The next item. After the last one it raises trio.EndOfChannel, or anyio.EndOfStream under asyncio."""
+        """Return the next item. After the last one it raises trio.EndOfChannel, or anyio.EndOfStream under asyncio."""
         if self._items or self.closed:
             await anyio.lowlevel.checkpoint()
         while not self._items and not self.closed:
@@ -180,7 +180,7 @@ class Mailbox(Generic[T]):
         return self.receive_nowait()
 
     def receive_nowait(self) -> T:
-        """The next item if it has arrived; if not, it raises trio.WouldBlock, or anyio.WouldBlock under asyncio."""
+        """Return the next item if there is one. Otherwise raise trio.WouldBlock, or anyio.WouldBlock under asyncio."""
         if self._items:
             return self._items.popleft()
         if self.closed:
@@ -188,18 +188,18 @@ class Mailbox(Generic[T]):
         raise sys.modules["trio"].WouldBlock if wants_trio() else anyio.WouldBlock
 
     def send_nowait(self, item: T) -> None:
-        """For the client: one more item."""
+        """For the client: add an item."""
         if not self.closed:
             self._items.append(item)
             self._wake()
 
     def close(self) -> None:
-        """Take no more items. Those that have arrived can still be received."""
+        """Stop accepting items. Those that have arrived can still be received."""
         self.closed = True
         self._wake()
 
     async def aclose(self) -> None:
-        """As `close`."""
+        """The same as `close`."""
         self.close()
 
     def _wake(self) -> None:

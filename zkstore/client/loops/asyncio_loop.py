@@ -1,4 +1,4 @@
-"""`loops.Loop` for asyncio."""
+"""Implements `loops.Loop` for asyncio."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 _UNREAD_BYTES_MAX: Final = 1 << 20
 
-_tasks: set[asyncio.Task[None]] = set()  # asyncio itself holds its tasks only weakly
+_tasks: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to its tasks.
 
 
 def _release(future: asyncio.Future[None] | None) -> None:
@@ -20,7 +20,7 @@ def _release(future: asyncio.Future[None] | None) -> None:
 
 
 class _TransportStream(asyncio.Protocol):
-    """A transport with the methods of a trio stream. It raises OSError when it is broken."""
+    """Adapts an asyncio transport to trio's stream interface. It raises OSError when the connection is broken."""
 
     __slots__ = ("_end", "_is_full", "_loop", "_reader", "_unread", "_writer", "transport")
 
@@ -57,7 +57,7 @@ class _TransportStream(asyncio.Protocol):
 
     async def send_all(self, data: bytes) -> None:
         if self._end is not None:
-            # The receiver reports the end, after it has taken the answers that came before.
+            # `receive_some` reports the end, after it has returned the replies that arrived earlier.
             return
         self.transport.write(data)
         if self._is_full:
@@ -65,7 +65,7 @@ class _TransportStream(asyncio.Protocol):
             await self._writer
 
     async def receive_some(self, _max_bytes: int) -> bytes:
-        """All that has arrived, however much that is."""
+        """Return everything that has arrived, regardless of the limit."""
         if not self._unread and self._end is None:
             self._reader = self._loop.create_future()
             await self._reader
@@ -78,7 +78,7 @@ class _TransportStream(asyncio.Protocol):
 
     async def aclose(self) -> None:
         self.transport.abort()
-        await asyncio.sleep(0)  # the socket is closed in the loop's next round
+        await asyncio.sleep(0)  # The socket is closed in the loop's next iteration.
 
 
 class AsyncioLoop:
@@ -99,7 +99,7 @@ class AsyncioLoop:
             _tasks.discard(task)
             on_done()
 
-        # Not by create_task: an eager task factory would run it before the caller has noted it.
+        # With create_task, an eager task factory would run the task before the caller has stored it.
         task = asyncio.Task(function(), loop=self._loop, name="zkstore.client")
         _tasks.add(task)
         task.add_done_callback(forget)
@@ -113,7 +113,7 @@ class AsyncioLoop:
 
     async def addresses_of(self, host: str, port: int) -> list[str]:
         found: Sequence[tuple[Any, ...]]
-        try:  # A number needs no thread, nor the resolver of gevent or eventlet.
+        try:  # An IP address needs neither a thread nor the resolver of gevent or eventlet.
             found = _socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         except socket.gaierror:
             found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)

@@ -1,4 +1,4 @@
-"""`loops.Loop` for trio."""
+"""Implements `loops.Loop` for trio."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class _Latch:
 
 
 class TrioLoop:
-    """The present `trio.run`."""
+    """The current `trio.run`."""
 
     broken: tuple[type[Exception], ...] = (trio.BrokenResourceError, trio.ClosedResourceError)
     latch = _Latch
@@ -70,7 +70,7 @@ class TrioLoop:
         # Ctrl-C does not interrupt a system task, so the connection lasts until the session is closed.
         try:
             trio.lowlevel.spawn_system_task(run, name="zkstore.client", context=contextvars.copy_context())
-        except RuntimeError:  # the run is ending
+        except RuntimeError:  # `trio.run` is shutting down.
             on_done()
 
     async def wait(self, latch: _Latch, timeout_s: float) -> None:

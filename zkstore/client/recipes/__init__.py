@@ -1,16 +1,15 @@
-"""Recipes: what programs build from znodes and watches. You reach them through the methods of `Client`.
+"""Recipes: coordination primitives built from znodes and watches. The methods of `Client` create them.
 
-`lock` has the locks, the semaphore and the election, and `held` what their holder gets. `claim` takes one place in the
-line that `contenders` defines. `protected` has what every recipe needs to outlive a lost connection.
+`lock` has the locks, the semaphore and the election, and `held` has the handle that their holder gets. `contenders`
+defines the wait queue of a lock, and `claim` is one entry in it. `protected` has the helpers with which every recipe
+survives a lost connection. `detection` recognises locks and services by their znodes, for the web UI and the shell.
 
-`shapes` recognises locks and services by their znodes, for the page and the shell.
+`mirror` is a live copy of a subtree. `mirror_copy` holds its znodes, and `mirror_sources` keeps them up to date.
+`setting` is one typed value on top of a mirror, encoded by `setting_codec`.
 
-`mirror` is the live copy of a subtree. `mirror_copy` holds its znodes, and `mirror_sources` keeps them up to date.
-`setting` is one typed value on a mirror, stored as `setting_text` says.
+`queue`, `counter`, `barrier` and `partitioner` share work among programs, and `base` has their common code.
+`queue_layout` defines a queue's znodes, `queue_search` finds an item, and `queue_waiters` orders waiting consumers.
 
-`queue`, `counter`, `barrier` and `partitioner` share work among programs; `steps` has what they have in common.
-`queue_layout` says what a queue stores, `queue_search` finds an item, and `queue_line` lets consumers wait.
-
-`registration` keeps one ephemeral znode. `groups` builds groups and service discovery on it and on the mirror, with the
-formats of `service_formats`.
+`registration` maintains one ephemeral znode. `groups` builds groups and service discovery on it and on the mirror, with
+the formats of `service_formats`.
 """

@@ -1,8 +1,8 @@
-"""A `Body` as asyncio's users expect it: it is cancelled once, as by `asyncio.timeout`, so its clean-up can await.
+"""The `Body` for asyncio. Like `asyncio.timeout`, it cancels the task only once, so that clean-up code can await.
 
-A lost session ends all locks of a task. So nested bodies share one interruption, which travels to the outermost of
-those that are cancelled. Unlike asyncio's own cancellation, it waits for the end of an anyio shield: a partition must
-not move on while `anyio.to_thread.run_sync` still works on it.
+A lost session ends all of a task's locks. Nested bodies therefore share one cancellation, which propagates to the
+outermost cancelled body. Unlike asyncio's own cancellation, it waits for the end of an anyio shield, because a
+partition must not be handed over while `anyio.to_thread.run_sync` still works on it.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from zkstore.client import loops
 from zkstore.errors import LockLostError
 
 _open: Final[WeakKeyDictionary[asyncio.Task[Any], list[AsyncioBody]]] = WeakKeyDictionary()
-"""The bodies that each task is in, the outermost first."""
+"""The bodies that each task has entered, outermost first."""
 
 
 class AsyncioBody:
-    """It may be left in another task than it was entered in."""
+    """A `Body` for asyncio. It may be exited by a different task than the one that entered it."""
 
     def __init__(self) -> None:
-        self._task: asyncio.Task[Any] | None = None  # while it is open
-        self._cancels_before = 0  # the task's count at the block's start
+        self._task: asyncio.Task[Any] | None = None  # set while the block is open
+        self._cancels_before = 0  # `task.cancelling()` when the block was entered
         self._scopes_before: list[anyio.CancelScope] = []
         self._has_cancelled_task = False
         self._is_cancelled = False
-        self._is_unwinding = False  # An error or a cancellation is on its way out, and clean-up may be running.
+        self._is_unwinding = False  # An error or a cancellation is propagating, and clean-up may be running.
         self._ends_outer = False
         self._errors = 0
 
@@ -56,7 +56,8 @@ class AsyncioBody:
             return False
         if self._ends_outer:
             if error is None or isinstance(error, LockLostError):
-                raise asyncio.CancelledError from error  # The outer body might catch this block's error and go on.
+                # Otherwise the outer body might catch this block's error and continue.
+                raise asyncio.CancelledError from error
             return False
         is_own = self._is_cancelled and task.cancelling() <= self._cancels_before
         return is_own and isinstance(error, asyncio.CancelledError)
@@ -66,13 +67,13 @@ class AsyncioBody:
             return
         self._is_cancelled = True
         if self._task is not None and _is_current(self._task):
-            # A task that cancels itself and leaves the block without an `await` would be hit outside of it.
+            # Defer it: if the task leaves the block without an `await`, a direct cancel would hit it outside the block.
             self._task.get_loop().call_soon(self._interrupt)
         else:
             self._interrupt()
 
     def note_error(self) -> None:
-        """The first error does a cancellation's job. A second one shows that the body has caught it and goes on."""
+        """Record a raised error. The first replaces the cancellation; a second shows that the body has caught it."""
         if (task := self._task) is None or not _is_current(task) or self._has_cancelled_task:
             return
         self._errors += 1
@@ -90,7 +91,7 @@ class AsyncioBody:
         if (task := self._task) is None or self._is_unwinding or task.done():
             return
         if self._must_wait(task):
-            # Look again after the task's next step.
+            # Check again after the task's next step.
             if (waiter := getattr(task, "_fut_waiter", None)) is None:
                 task.get_loop().call_soon(self._interrupt)
             else:
@@ -104,7 +105,7 @@ class AsyncioBody:
             body._ends_outer |= body is not self
 
     def _must_wait(self, task: asyncio.Task[Any]) -> bool:
-        """Whether anyio shields the task or is cancelling it. A scope would swallow both cancellations as its own."""
+        """Return whether anyio is shielding or cancelling the task. Its scope would swallow both cancellations."""
         for scope in _scopes_of(task):
             if scope.cancel_called:
                 return True
@@ -114,7 +115,7 @@ class AsyncioBody:
 
 
 def _scopes_of(task: asyncio.Task[Any]) -> list[anyio.CancelScope]:
-    """A task's anyio scopes, the innermost first. anyio has no public way to tell; without this one, none is seen."""
+    """Return a task's anyio cancel scopes, innermost first. This needs anyio's internals, and is empty without them."""
     states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
     scopes, scope = [], getattr(states.get(task), "cancel_scope", None)
     while scope is not None:

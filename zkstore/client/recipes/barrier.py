@@ -1,4 +1,4 @@
-"""Barriers: one that is set and lifted, and one at which a number of members begin and end together."""
+"""The barrier and double barrier recipes."""
 
 from __future__ import annotations
 
@@ -34,21 +34,21 @@ if TYPE_CHECKING:
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__of[0-9]+__(?P<number>{NUMBER})")
 _ROUND: Final = re.compile(f"({NUMBER}) ({NUMBER})".encode())
 _WAITING, _ENTERED, _DONE, _RELEASED = range(4)
-"""The version of a member's znode. One transaction moves all members of a round to _ENTERED, and one to _RELEASED."""
+"""A member's state is its znode's version. One txn moves a whole round to _ENTERED, and another to _RELEASED."""
 
 _log = logging.getLogger(__name__)
 
 
 class Barrier(Site):
-    """A gate that is closed while its znode exists. `Client.barrier` makes it.
+    """A barrier that blocks its waiters while its znode exists. `Client.barrier` creates it.
 
         barrier = client.barrier("/migration")
         await barrier.set()
         await migrate()
         await barrier.lift()
 
-    It stays set when the client that set it dies. kazoo's Barrier and Curator's DistributedBarrier may share its path.
-    `set` and `lift` raise ConnectionLossError if the session ends before their answer comes.
+    It stays set if the client that set it dies. kazoo's Barrier and Curator's DistributedBarrier may share its path.
+    `set` and `lift` raise ConnectionLossError if the session ends before their reply arrives.
     """
 
     def __init__(self, client: RecipeClient, path: str, *, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
@@ -58,7 +58,7 @@ class Barrier(Site):
         self._parent = path.rpartition("/")[0] or "/"
 
     async def set(self) -> None:
-        """Close the gate, unless it is closed.
+        """Set the barrier, unless it is set already.
 
         await client.barrier("/migration").set()
         """
@@ -70,7 +70,7 @@ class Barrier(Site):
         await self._once(self._parent, write)
 
     async def lift(self) -> bool:
-        """Open the gate. Returns False if it was open.
+        """Lift the barrier. Returns False if it was not set.
 
         await client.barrier("/migration").lift()
         """
@@ -86,11 +86,11 @@ class Barrier(Site):
         return await self._once(self._parent, write)
 
     async def wait(self, *, timeout_ms: float | None = None) -> None:
-        """Return once the gate is open, or has been open since the call. It waits through lost sessions.
+        """Return once the barrier is lifted, or has been at any time since the call. The wait survives lost sessions.
 
             await client.barrier("/migration").wait()
 
-        Raises TimeoutError after `timeout_ms`; 0 looks once.
+        Raises TimeoutError after `timeout_ms`; 0 checks once.
         """
         limit_s = seconds_of(timeout_ms)
         czxid = None
@@ -119,16 +119,16 @@ class Barrier(Site):
 
 
 class DoubleBarrier(Site):
-    """`count` members begin together and end together. `Client.double_barrier` makes it.
+    """A barrier that `count` members enter together and leave together. `Client.double_barrier` creates it.
 
         async with client.double_barrier("/steps", 3):
             await compute_my_part()
 
     The block calls `enter` and `leave`. The first `count` members form a round, and later ones form the next. If a
-    member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the others. If one goes before
-    its round is full, a warning is logged and the others wait for a replacement. `timeout_ms` limits each of the two
-    waits. One object is one member, and you can use it again. kazoo's and Curator's need paths of their own.
-    `cleanup` is as with `Lock`.
+    member of a round dies, raises or is cancelled, `leave` raises BarrierBrokenError in the others. If a member drops
+    out before its round is full, a warning is logged and the others wait for a replacement. `timeout_ms` limits each of
+    the two waits. One object is one member, and can be reused. kazoo's and Curator's double barriers need separate
+    paths. `cleanup` works as for `Lock`.
     """
 
     def __init__(
@@ -160,11 +160,12 @@ class DoubleBarrier(Site):
         await (self.leave() if kind is None else self.abandon())
 
     async def enter(self) -> None:
-        """Wait until `count` members are there.
+        """Wait until `count` members have arrived.
 
             await barrier.enter()
 
-        Raises TimeoutError, and BarrierBrokenError if the session is lost: the round may have begun without you.
+        Raises TimeoutError. Raises BarrierBrokenError if the session is lost, since the round may have begun without
+        you.
         """
         if self._is_in_use:
             raise RuntimeError(f"this member is in {self.path} already; call double_barrier() once for each member")
@@ -197,7 +198,7 @@ class DoubleBarrier(Site):
             await self.abandon()
 
     async def abandon(self) -> None:
-        """Go without finishing. The others of the round get BarrierBrokenError.
+        """Leave without finishing. The other members of the round get BarrierBrokenError.
 
         await barrier.abandon()
         """
@@ -207,12 +208,12 @@ class DoubleBarrier(Site):
 
 
 def _count_of(name: str) -> int:
-    """The `count` that a member gave."""
+    """Return the `count` that is encoded in a member's name."""
     return int(name.split("__")[1].removeprefix("of"))
 
 
 class _Arrival:
-    """One member in one round. Once the round is formed, its znode holds the round's first and last sequence number."""
+    """One member of one round. Once the round is formed, its znode holds the round's first and last sequence number."""
 
     def __init__(self, barrier: DoubleBarrier, term: Term) -> None:
         self._path = barrier.path
@@ -231,7 +232,7 @@ class _Arrival:
         return error
 
     async def _look(self) -> tuple[dict[str, int], int]:
-        """All members with their numbers, the oldest first; and the own state, which is read later than they are."""
+        """Return all members with their sequence numbers, oldest first, and this member's state, read after them."""
         names = await self._znode.without_twins(await self._vigil.children(self._path) or [])
         found = await self._vigil.get(self._znode.path)
         if found is None:
@@ -244,7 +245,7 @@ class _Arrival:
         return None if stat is None else stat.version == _WAITING
 
     async def _move(self, names: list[str], state: int, data: bytes) -> None:
-        """Move all from `state` to the next. It fails if one is gone or in another state, as after a lost answer."""
+        """Advance all `names` from `state`. Nothing happens if one is gone or in another state, as on a resend."""
         transaction = self._ops.transaction()
         for name in names:
             transaction.set(child_of(self._path, name), data, version=state)
@@ -277,17 +278,17 @@ class _Arrival:
             raise self._broken("your session ended") from error
 
     async def _form_rounds(self, line: list[str], numbers: dict[str, int]) -> None:
-        """The newest member does this. Rounds take the oldest first, so those who wait are the end of the line."""
+        """Form a round if enough members wait. The newest member does this; the waiting ones are the end of `line`."""
         start = len(line) - self._count
         if start < 0 or not await self._is_waiting(line[start]):
             return
         while start and (is_waiting := await self._is_waiting(line[start - 1])) is not False:
             if is_waiting is None:
-                return  # The watch of the line has fired.
+                return  # A member is gone, so the children watch has fired.
             start -= 1
         names = line[start : start + self._count]
         await self._move(names, _WAITING, b"%010d %010d" % (numbers[names[0]], numbers[names[-1]]))
-        self._vigil.wake()  # Enough may be left for another round.
+        self._vigil.wake()  # Enough members may be left for another round.
 
     async def leave(self) -> None:
         try:
@@ -307,7 +308,7 @@ class _Arrival:
                 ]
                 if len(names) < self._count:
                     raise self._broken(f"{self._count - len(names)} of its {self._count} members died or gave up")
-                if not has_tried:  # It succeeds for the last to finish.
+                if not has_tried:  # This succeeds only for the last member to finish.
                     await self._move(names, _DONE, self._round)
                     has_tried = True
                 await self._vigil.wait()

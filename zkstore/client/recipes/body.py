@@ -1,4 +1,4 @@
-"""The user's code within a block that a recipe may have to cancel, in the way that its event loop's users expect."""
+"""A cancellable block of user code, such as the body of a lock, with the usual semantics of each event loop."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from zkstore.client import loops
 
 
 class Body(Protocol):
-    """A `with` block that swallows the cancellation which its own `cancel` causes."""
+    """A `with` block that can be cancelled, and that swallows its own cancellation."""
 
     def __enter__(self) -> object: ...
 
@@ -20,14 +20,14 @@ class Body(Protocol):
     ) -> bool | None: ...
 
     def cancel(self) -> None:
-        """Cancel the block: now, or as soon as it is entered. After its end nothing happens."""
+        """Cancel the block now, or as soon as it is entered. This does nothing once the block has ended."""
 
     def note_error(self) -> None:
-        """The caller is about to raise the error that the cancellation stands for. Any thread may call it."""
+        """Record that the caller is about to raise the error that the cancellation stands for. It is thread-safe."""
 
 
 class _ScopeBody:
-    """As trio's users expect: every later `await` in the block is cancelled too, unless it is shielded."""
+    """The `Body` for trio: every later `await` in the block is cancelled too, unless it is shielded."""
 
     def __init__(self) -> None:
         self._scope = anyio.CancelScope()
@@ -48,9 +48,10 @@ class _ScopeBody:
 
 
 def new_body() -> Body:
-    """A body for the running loop."""
+    """Return a `Body` for the running loop."""
     if loops.running() != "asyncio":
         return _ScopeBody()
-    from zkstore.client.recipes.asyncio_body import AsyncioBody  # A program under trio does not load asyncio.
+    # Imported here, so that trio programs do not load asyncio.
+    from zkstore.client.recipes.asyncio_body import AsyncioBody
 
     return AsyncioBody()

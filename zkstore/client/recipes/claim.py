@@ -1,11 +1,12 @@
-"""One place in the line at a lock, from the create of its znode to the delete, within one session.
+"""One entry in a lock's wait queue, from the create of its znode to the delete, within one session.
 
-A task of the client's does all the asking. The user's task only waits for it, and withdraws the claim without an
-`await`. So no cancellation can interrupt a request half-way, not even asyncio's own, which ignores shields.
+A background task of the client sends all requests. The user's task only waits for it, and withdraws the claim without
+an `await`. So no cancellation can interrupt a request, not even asyncio's own, which ignores shields.
 
-A waiter whose predecessor has gone usually has to read the line again, since the predecessor may have given up. That
-makes a long line quadratic. So a holder that came from a long line leaves a mark as it releases, and its successor
-watches for it: the mark proves that nobody else was ahead. After a holder that leaves none, it reads the line.
+A waiter whose predecessor is gone usually has to list the contenders again, because the predecessor may have given up
+instead of holding the lock. That makes a long queue quadratic. So a holder that waited in a long queue creates a marker
+znode as it releases, and its successor watches for it. The marker proves that nobody else was ahead. Without a marker,
+the successor lists the contenders.
 """
 
 from __future__ import annotations
@@ -30,16 +31,16 @@ if TYPE_CHECKING:
     from zkstore.client.term import Term
 
 _WATCH_OWN_AFTER_S: Final = 0.02
-"""A contender watches its own znode only after so long. Before that, its next listing or delete shows a deletion."""
+"""A contender watches its own znode only after this delay. Until then, a listing or delete reveals a deletion."""
 
 _LONG_LINE: Final = 8
-"""Shorter lines are cheap to read."""
+"""The queue position from which release markers are used. Shorter queues are cheap to list."""
 
 _log = logging.getLogger(__name__)
 
 
 class _TurnProof(NamedTuple):
-    """The watch and the event, if any, that prove a waiter's turn without another look at the line."""
+    """The watch and the event, if any, that prove a waiter's turn without another listing."""
 
     lookout: Lookout | None = None
     event: EventType | None = None
@@ -50,16 +51,16 @@ class _TurnProof(NamedTuple):
 
 
 def _leaves_mark(place: Place, position: int) -> bool:
-    """Positions only fall, so a successor never expects a mark that its predecessor does not owe."""
+    """Return whether it must leave a marker. Positions only fall, so a successor never expects one that is not owed."""
     return place.kind == "exclusive" and position >= _LONG_LINE
 
 
 class Claim:
-    """`run` stands in line until `withdraw` is called or the place is lost.
+    """One attempt to get a lock. `run` contends until `withdraw` is called or the znode is lost.
 
     Attributes:
-        decided: set when the claim is granted (`held`), refused (`error`), not granted at once (`is_busy`) or lost.
-        finished: set when nothing of it is left on the server, or its session is over.
+        decided: set when the claim is granted (`held`), fails (`error`), would have to wait (`is_busy`) or is lost.
+        finished: set when nothing of it is left on the server, or its session has ended.
     """
 
     def __init__(
@@ -78,14 +79,14 @@ class Claim:
         self._znode = ProtectedZnode(term.client, term.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
-        self._lookouts: dict[str, Lookout] = {}  # by path; the lock's own path stands for its children
+        self._lookouts: dict[str, Lookout] = {}  # by path; the watch on the lock's own path is a children watch
         self._czxids: dict[str, int] = {}
         self._proof: _TurnProof | None = None
         self._mark: str | None = None
         self._owes_mark = False
 
     def withdraw(self) -> None:
-        """Release the lock, or leave the line."""
+        """Release the lock, or stop waiting for it."""
         self._is_wanted = False
         self._wake()
 
@@ -131,7 +132,7 @@ class Claim:
         stat = await self._znode.create(lambda: self._is_wanted)
         if stat is None or not await self._wait_for_turn():
             return
-        await self._term.confirm()  # A server that is cut off from the leader would show the same line.
+        await self._term.confirm()  # A server that is cut off from the leader would show the same contenders.
         if self._is_wanted:
             self._znode.leaves_mark = self._owes_mark
             with self._term.relied_on():
@@ -142,7 +143,7 @@ class Claim:
     # --- waiting ----------------------------------------------------------------------------------
 
     async def _wait_for_turn(self) -> bool:
-        """False if the claim is withdrawn, or its znode is gone."""
+        """Wait for this claim's turn. Returns False if it is withdrawn or its znode is gone."""
         while self._is_wanted:
             self._woken = anyio.Event()
             if (is_turn := await self._read_line()) is not None:
@@ -150,11 +151,12 @@ class Claim:
             if self._proof is not None and not self._proof.has_come:
                 await self._sleep()
             if self._proof is not None and self._proof.has_come and self._is_wanted:
-                return await self._watch(self._znode.path)  # Without a listing, nothing else shows that it is there.
+                # There was no listing, so check that our znode still exists.
+                return await self._watch(self._znode.path)
         return False
 
     async def _read_line(self) -> bool | None:
-        """Whether it is this claim's turn, or never will be. None if it has to wait, or to read the line again."""
+        """Return True if it is this claim's turn, False if it never will be, and None to wait or list again."""
         names, self._znode.siblings = self._znode.siblings, None
         if names is None:
             names = await children_or_none(self._ops, self._path)
@@ -175,7 +177,7 @@ class Claim:
         return None
 
     def _check_agreement(self, own: Place, first: Place) -> None:
-        """The first in line decides. Any other that disagrees blocks those behind it until it has seen that, too."""
+        """Raise ConfigError if `leases` differs from the first contender's. Until then, we block those behind us."""
         if own.leases != first.leases:
             theirs, ours = (
                 f"a semaphore with leases={each.leases}" if each.leases else "a lock" for each in (first, own)
@@ -186,7 +188,7 @@ class Claim:
             )
 
     async def _tell_the_next(self) -> bool:
-        """The next in a semaphore's line watches this znode, and has to learn that it is the first to wait now."""
+        """Touch our znode, so that the next semaphore waiter, which watches it, learns that it is now the first."""
         try:
             await retry(partial(self._ops.set, self._znode.path, self._data))
         except NoNodeError:
@@ -194,15 +196,15 @@ class Claim:
         return True
 
     async def _watch_the_way(self, own: Place, ahead: list[Place], blocker: Place) -> _TurnProof | None:
-        """Watch what has to change before the turn can come. None if the line must be read again first."""
+        """Watch what must change before our turn can come. Returns None if the contenders must be listed again."""
         target = child_of(self._path, blocker.znode)
         if own.kind == "lease":
             if len(ahead) == own.leases:
-                target = self._path  # Any holder may leave, and only this one waiter watches them all.
+                target = self._path  # Any holder may leave, so the first waiter watches them all.
             if self._is_watched(target):
                 return _TurnProof()
             await self._watch(target)
-            return None  # The change that this watch is for may have come before it.
+            return None  # The change may have happened before the watch was set.
         is_only = blocker_of(own, [place for place in ahead if place is not blocker]) is None
         wants_mark = not is_only and _leaves_mark(blocker, ahead.index(blocker))
         mark = await self._watch_mark(mark_of(target) if wants_mark else None)
@@ -215,7 +217,7 @@ class Claim:
         )
 
     async def _watch_mark(self, path: str | None) -> Lookout | None:
-        """Watch for this mark instead of the former one, which may never come."""
+        """Watch for the marker at `path` instead of the previous one, which may never be created."""
         former, self._mark = self._mark, path
         if former is not None and former != path and self._is_watched(former):
             self._lookouts[former].closed = True
@@ -229,7 +231,7 @@ class Claim:
         return self._lookouts[path]
 
     async def _sleep(self) -> bool:
-        """Wait for a watch or the withdrawal. False if the own znode turns out to be gone."""
+        """Wait until a watch fires or the claim is withdrawn. Returns False if our znode turns out to be gone."""
         if not self._is_watched(self._znode.path):
             with anyio.move_on_after(_WATCH_OWN_AFTER_S):
                 await self._woken.wait()
@@ -242,7 +244,7 @@ class Claim:
         return path in self._lookouts and not self._lookouts[path].closed
 
     async def _watch(self, path: str) -> bool:
-        """False if the znode is gone. `exists` would leave a watch for a name that never comes again."""
+        """Watch `path`, or return False if it is gone. `exists` would leak a watch on a name that is never reused."""
         if self._is_watched(path):
             return True
         lookout = Lookout(self._wake)
@@ -260,7 +262,7 @@ class Claim:
         """Return when the lock is released, or when somebody has deleted its znode."""
         while self._is_wanted:
             self._woken = anyio.Event()
-            # After an event of the own znode, nothing else would show that it is gone.
+            # After an event on our znode, only a new read shows whether it was deleted.
             has_fired = held.znode in self._lookouts and not self._is_watched(held.znode)
             if (has_fired and not await self._watch(held.znode)) or not await self._sleep():
                 held._lose_with_znode()
@@ -270,7 +272,7 @@ class Claim:
         try:
             if not await self._znode.delete() and self.held is not None:
                 self.held._lose_with_znode()
-            # The delete has fired the watches of the own znode and of the parent.
+            # The delete has already fired the watches on our znode and on its parent.
             for path, lookout in self._lookouts.items():
                 if not lookout.closed and path not in (self._path, self._znode.path):
                     lookout.closed = True

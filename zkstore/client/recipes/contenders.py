@@ -1,11 +1,11 @@
-"""The line at a lock: how its znodes are named, in which order they stand, and who waits for whom.
+"""A lock's wait queue: how the contenders' znodes are named and ordered, and which one waits for which.
 
-    <guid>__lock__0000000007       alone: a lock, a writer or a candidate, as kazoo names them
+    <guid>__lock__0000000007       exclusive: a lock, a writer or a candidate, as kazoo names them
     _c_<guid>-lock-0000000007      the same, as Curator's InterProcessMutex names it
     <guid>__rlock__0000000007      a reader, as kazoo names it
     <guid>__lease3__0000000007     one user of a semaphore with 3 leases
 
-Other children of the lock's path play no part. `shapes` reads these names, and those of other clients.
+Other children of the lock's path are ignored. `detection` parses these names, and those of other clients.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ _SEQUENCE_MAX: Final = 2**31 - 1
 
 
 class Contender(NamedTuple):
-    """One that holds a lock or waits for it.
+    """A client that holds a lock or waits for it.
 
         for contender in await client.lock("/locks/report").contenders():
             print(contender.name, "holds" if contender.is_holder else "waits")
 
     Attributes:
-        name: what it gave as `name`, or as the identifier of kazoo's lock.
-        fence: the fence that it has, or will have in its turn.
+        name: the `name` that it gave, or the identifier of a kazoo lock.
+        fence: its fencing token, which it has already while it waits.
         path: its znode. If you delete that, it loses the lock.
     """
 
@@ -50,7 +50,7 @@ class Contender(NamedTuple):
 
 
 def new_prefix(kind: Kind, leases: int, naming: Naming) -> str:
-    """The name of a new contender's znode, up to the sequence number."""
+    """Return the name of a new contender's znode, without the sequence number."""
     guid = uuid.uuid4()
     if naming == "curator":
         return f"_c_{guid}-lock-"
@@ -58,9 +58,9 @@ def new_prefix(kind: Kind, leases: int, naming: Naming) -> str:
 
 
 async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dict[str, int]) -> list[Place]:
-    """The contenders among `names`, the oldest first. `czxids` remembers what had to be asked, from call to call.
+    """Return the contenders among `names`, oldest first. `czxids` caches the czxids that were read, across calls.
 
-    At 2^31 a server's counter turns negative or stops, and then only the czxids tell the order.
+    At 2^31 a server's counter turns negative or stops. From then on, only the czxids give the order.
     """
     places = places_of(names)
     if len(places) < 2:
@@ -75,7 +75,7 @@ async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dic
 
 
 def blocker_of(own: Place, ahead: Sequence[Place]) -> Place | None:
-    """The nearest contender that keeps `own` waiting; None if it is the turn of `own`."""
+    """Return the nearest contender that blocks `own`, or None if it is the turn of `own`."""
     for place in reversed(ahead):
         if own.kind == "exclusive" or (place.kind, place.leases) != (own.kind, own.leases):
             return place
@@ -88,7 +88,7 @@ async def read_contenders(ops: Operations, path: str) -> list[Contender]:
     """Read the holders of the lock at `path` and its waiters, in order."""
 
     async def catch_up() -> None:
-        with suppress(NotReadOnlyError):  # A server without a quorum shows what it has.
+        with suppress(NotReadOnlyError):  # A read-only server cannot sync, and shows what it has.
             await ops.sync()
 
     await retry(catch_up)

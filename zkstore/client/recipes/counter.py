@@ -1,4 +1,4 @@
-"""A shared whole number. Its znode holds decimal digits, as that of kazoo's Counter does."""
+"""The counter recipe. Its znode holds the value as decimal digits, like that of kazoo's Counter."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ _PAUSE_S_MIN: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1
 
 _turns: Final[WeakValueDictionary[tuple[RecipeClient, str], anyio.Lock]] = WeakValueDictionary()
-"""The tasks of one client take turns, since all but one of their writes would fail."""
+"""Serialises the additions of one client's tasks, since all but one of their concurrent writes would fail."""
 
 
 class Counter(Site):
-    """A whole number that many clients add to. `Client.counter` makes it.
+    """A shared integer that many clients add to. `Client.counter` creates it.
 
         number = await client.counter("/invoices/last").add(1)
 
-    It begins at 0. kazoo's Counter may share its path.
+    It starts at 0. kazoo's Counter may share its path.
     """
 
     async def get(self) -> int:
-        """The value, with every addition that was completed before the call.
+        """Return the value, including every addition that completed before the call.
 
         total = await client.counter("/visits").get()
         """
@@ -50,13 +50,13 @@ class Counter(Site):
         return await in_any_term(self._client, read)
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, exactly once; return the new value.
+        """Add `amount`, which may be negative, exactly once, and return the new value.
 
             left = await client.counter("/seats").add(-1)
 
-        A lost connection does no harm. If the session ends before the answer comes, it raises ConnectionLossError.
-        Then, or if you cancel the call, the amount was added once or not at all. If you may only read and write
-        the counter's znode, and not create and delete below it, a lost connection can raise that error too.
+        A lost connection is handled safely. If the session ends before the reply arrives, ConnectionLossError is
+        raised, and the amount was added once or not at all. The same holds if you cancel the call. Without permission
+        to create and delete below the counter's znode, a lost connection can raise that error too.
         """
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
@@ -89,7 +89,7 @@ class Counter(Site):
                 return value + amount
 
     async def _swap(self, ops: Operations, data: bytes, version: int) -> None:
-        """Write without a ticket. The version lets only one try succeed, but does not show whose write it was."""
+        """Write without a commit marker. The version lets only one try succeed, but does not show whose it was."""
         tries = 0
 
         async def attempt() -> None:

@@ -1,4 +1,4 @@
-"""Groups and service discovery: members are registrations below one znode, and a mirror shows them."""
+"""Groups and service discovery. Members are registrations below one znode, and a mirror tracks them."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ _log = logging.getLogger("zkstore.client.services")
 
 
 class MemberChange(NamedTuple, Generic[T]):
-    """A member came (CREATED), changed its data (CHANGED) or left (DELETED).
+    """A member joined (CREATED), changed its data (CHANGED) or left (DELETED).
 
     Attributes:
-        value: its data, or its `Instance`; for DELETED, the last.
-        is_initial: it was already there when you called `changes()`.
+        value: the member's data or `Instance`; for DELETED, the last one.
+        is_initial: whether it was already a member when you called `changes()`.
 
     Example:
         async for change in group.changes():
@@ -61,7 +61,7 @@ class MemberChange(NamedTuple, Generic[T]):
 
 
 class Members(Mapping[str, T]):
-    """What `Group` and `LiveService` share: a live mapping of one znode's children, by their names."""
+    """The base of `Group` and `LiveService`: a live mapping of one znode's children, by name."""
 
     def __init__(self, mirror: Mirror) -> None:
         self.path = mirror.path
@@ -73,7 +73,7 @@ class Members(Mapping[str, T]):
 
     @abstractmethod
     def _read(self, name: str, znode: Znode) -> T | None:
-        """What a child stands for; None if it is no member."""
+        """Return the value for a child znode, or None if it is not a member."""
 
     def _member(self, path: str, znode: Znode) -> tuple[str, T | None]:
         if path == self.path or parent_of(path) != self.path:
@@ -87,7 +87,7 @@ class Members(Mapping[str, T]):
         return self._mirror
 
     def _now(self) -> dict[str, T]:
-        """The members. The dict is never changed; a new one is made when the mirror has moved."""
+        """Return the members. The dict is never mutated; a new one is built after the mirror has changed."""
         mirror = self._opened()
         if self._shown[0] != mirror._change_count:
             members = (self._member(path, znode) for path, znode in sorted(mirror.items()))
@@ -118,11 +118,11 @@ class Members(Mapping[str, T]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether it may lack changes, as while it is disconnected. It then shows the members that it last knew."""
+        """Whether it may be missing changes, as while disconnected. It then shows the last known members."""
         return self._mirror.is_behind
 
     def changes(self) -> MemberChanges[T]:
-        """First each member that is there now, and then each change once and in order.
+        """Iterate over the current members, and then over each change, once and in order.
 
         Example:
             async for change in members.changes():
@@ -132,7 +132,7 @@ class Members(Mapping[str, T]):
         return MemberChanges(self, self._opened().changes())
 
     async def sync(self) -> None:
-        """Wait until it shows all that was committed before this call.
+        """Wait until it reflects everything that was committed before this call.
 
         Example:
             async with group.join(name="w1"):
@@ -166,7 +166,7 @@ class Members(Mapping[str, T]):
 
 
 class MemberChanges(Generic[T]):
-    """One reader of the changes of a group or a service."""
+    """An iterator over the changes of a group or a service."""
 
     def __init__(self, members: Members[T], changes: Changes) -> None:
         self._members = members
@@ -190,15 +190,15 @@ class MemberChanges(Generic[T]):
                 return MemberChange(ChangeKind.DELETED, name, before, change.zxid, False)
 
     async def aclose(self) -> None:
-        """Stop reading, and drop what is unread."""
+        """Stop reading, and discard unread changes."""
         await self._changes.aclose()
 
 
 class Group(Members[bytes]):
-    """The members of a group and their data, by name, kept up to date. `Client.group` makes it.
+    """A live mapping from the names of a group's members to their data. `Client.group` creates it.
 
-    Each ephemeral child of the path is a member, whichever client made it. It outlives sessions, and its path need not
-    exist.
+    Every ephemeral child of the path is a member, whichever client created it. The mapping survives lost sessions, and
+    the path need not exist.
 
     Example:
         async with client.group("/workers") as workers, workers.join(b"idle", name="w1"):
@@ -222,9 +222,9 @@ class Group(Members[bytes]):
         acl: Sequence[Acl] | None = None,
         cleanup: bool = False,
     ) -> Registration:
-        """Be a member within an `async with` block; see `Registration`. The group need not be open for that.
+        """Be a member for the duration of an `async with` block; see `Registration`. The group need not be open.
 
-        Without a `name` you get a numbered one, which changes with each session.
+        Without a `name` you get a sequential one, which changes with each session.
 
         Example:
             async with client.group("/workers").join(b"idle") as member:
@@ -244,10 +244,10 @@ def _checked_name(name: str) -> str:
 
 
 class LiveService(Members[Instance]):
-    """The instances of a service, by the names of their znodes, kept up to date. `Client.discover` makes it.
+    """A live mapping from znode names to the instances of a service. `Client.discover` creates it.
 
-    It reads serversets and the entries of Curator, Spring Cloud, Nerve, Druid, Kafka and Dubbo, also mixed. It skips
-    any other child with a warning. With `alive_only` it leaves out instances whose status is not ALIVE.
+    It reads serversets and the entries of Curator, Spring Cloud, Nerve, Druid, Kafka and Dubbo, even under one path. It
+    skips any other child with a warning. With `alive_only` it omits instances whose status is not ALIVE.
 
     Example:
         async with client.discover("/services/api") as api:
@@ -258,15 +258,16 @@ class LiveService(Members[Instance]):
     def __init__(self, mirror: Mirror, *, alive_only: bool = True) -> None:
         super().__init__(mirror)
         self._alive_only = alive_only
-        self._versions: dict[tuple[str, bytes | None], Instance | None] = {}  # Each is parsed, and warned of, once.
+        # A cache, so that each version is parsed and warned about only once.
+        self._versions: dict[tuple[str, bytes | None], Instance | None] = {}
 
     @property
     def instances(self) -> list[Instance]:
-        """The instances of this moment, in the order of their names."""
+        """The current instances, sorted by name."""
         return list(self.values())
 
     def _read(self, name: str, znode: Znode) -> Instance | None:
-        key = name, znode.data  # A zxid may come again if the servers' data is wiped.
+        key = name, znode.data  # Not the zxid, which may repeat after the servers' data is wiped.
         if key not in self._versions:
             if len(self._versions) > 2 * len(self._mirror):
                 present = {(path.rpartition("/")[2], each.data) for path, each in self._mirror.items()}
@@ -281,26 +282,26 @@ class LiveService(Members[Instance]):
 
 
 class _Membership(Registration):
-    """A group's own znode gets the ACL of its first member, or strangers could join a private group."""
+    """A group member. If it creates the group's znode, that gets its ACL, or anybody could join a private group."""
 
     _owns_parent = True
 
 
 class _ServiceEntry(_Membership):
-    """Finagle reads a numbered znode only once, so no name may come again with other data.
+    """A service's entry. Finagle reads a sequential znode only once, so a name must never be reused for other data.
 
-    Hence there is no `cleanup`: a parent that came again would number its children from 0.
+    That is also why there is no `cleanup`: a recreated parent would number its children from 0 again.
     """
 
     _is_replaced_on_update = True
 
 
 class Announcement:
-    """One instance of a service, announced while you are in the block. `Client.announce` makes it.
+    """One instance of a service, announced while you are in the block. `Client.announce` creates it.
 
-    It is kept as a `Registration` is. The format `serverset` is for Finagle and Prometheus' `serverset_sd_configs`.
-    `curator` is for Curator's x-discovery, whose base path and service name together are `path`; there `name` is the
-    instance's id, a UUID by default. `spring` is the same with the payload of Spring Cloud Zookeeper.
+    It is maintained like a `Registration`. The format `serverset` is for Finagle and Prometheus'
+    `serverset_sd_configs`. `curator` is for Curator's x-discovery: `path` is its base path plus the service name, and
+    `name` is the instance's id, a UUID by default. `spring` is the same with the payload of Spring Cloud Zookeeper.
     `nerve` is for Synapse and Prometheus' `nerve_sd_configs`.
 
     Example:
@@ -348,7 +349,7 @@ class Announcement:
 
     @property
     def instance(self) -> Instance:
-        """The instance as those who discover it see it."""
+        """The instance as other clients discover it."""
         return read_instance(self.path.rpartition("/")[2], self._entry.data)
 
     @property
@@ -363,9 +364,9 @@ class Announcement:
         metadata: Mapping[str, Any] | None = None,
         status: str | None = None,
     ) -> None:
-        """Replace what you give, and wait until it is announced. A status other than ALIVE asks for no more requests.
+        """Replace the given fields, and wait until that is announced. Only the status ALIVE invites requests.
 
-        A numbered znode is replaced by a new one in one transaction, because Finagle reads each member only once.
+        A sequential znode is replaced by a new one in one transaction, because Finagle reads each member only once.
 
         Example:
             await announcement.update(metadata={"version": "2"})
@@ -408,6 +409,6 @@ class Announcement:
 
 
 def _endpoint(name: str, given: object, host: str) -> Endpoint:
-    """An endpoint is given as a host and a port, or as a port of the instance's host."""
+    """Parse an endpoint that is given as (host, port), or as a port on the instance's host."""
     pair = given if isinstance(given, tuple | list) and len(given) == 2 else (host, given)
     return endpoint_of(pair[0], pair[1], f"the endpoint {name!r}")

@@ -1,4 +1,4 @@
-"""What the holder of a lock gets: its fence, its time, and transactions that only a holder can commit."""
+"""The handle that a lock's holder gets: its fencing token, its remaining time, and guarded transactions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _log = logging.getLogger(__name__)
 
 
 class Held:
-    """A lock, a lease or a leadership, while you have it.
+    """A lock, a semaphore lease or a leadership, while you hold it.
 
         async with client.lock("/locks/report") as held:
             await storage.write(row, fence=held.fence)
@@ -32,10 +32,10 @@ class Held:
 
     Attributes:
         path: the path of the lock.
-        znode: the path of the znode that stands for this holder.
-        fence: a number that is larger than that of every contender who came earlier. A storage that refuses a smaller
-            fence than it has seen is safe from a former holder. Readers and leases overlap, so theirs may arrive in
-            any order.
+        znode: the path of this holder's znode.
+        fence: a fencing token, larger than that of every earlier contender. A storage system that rejects fences below
+            the largest it has seen is safe from a former holder. Readers and semaphore holders overlap, so their fences
+            may arrive in any order.
     """
 
     def __init__(self, term: Term, path: str, znode: str, fence: int) -> None:
@@ -46,9 +46,9 @@ class Held:
         self._body = new_body()
         self._over = anyio.Event()
         self._loss = ""
-        self._is_loss_known = False  # to the loop; any thread may set `_loss`
+        self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
-        self._uncommitted: dict[GuardedTransaction, None] = {}  # in order
+        self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
         self._unanswered_commits = 0
 
     def __repr__(self) -> str:
@@ -57,14 +57,14 @@ class Held:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lock was lost before you released it. It looks at the clock, so it is right after a pause too."""
+        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
         if not self._loss and not self._is_released and self._term.is_over:
-            self._loss = why_gone(self._term)  # Any thread may ask, so cancelling is left to the loop.
+            self._loss = why_gone(self._term)  # This may run in any thread, so the loop does the cancelling.
         return bool(self._loss)
 
     @property
     def time_left_s(self) -> float:
-        """For how long the lock is yours if no server answers again; 0 once it is lost or released."""
+        """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
         return 0.0 if self.is_lost or self._is_released else self._term.time_left_s
 
     def check(self) -> None:
@@ -74,7 +74,7 @@ class Held:
                 held.check()
                 process(row)
 
-        Call it in long work that has no `await`, where a cancellation cannot reach you.
+        Call it during long work that has no `await`, where a cancellation cannot reach you.
         """
         if self.is_lost:
             self._body.note_error()
@@ -99,7 +99,7 @@ class Held:
             if await held.waiting():
                 return  # give way
 
-        The next in line comes first.
+        They are in the order in which they will get it.
         """
         self.check()
         try:
@@ -109,7 +109,7 @@ class Held:
             raise
 
     def transaction(self) -> GuardedTransaction:
-        """Writes that the server takes only while this holder's znode stands.
+        """Return a transaction that the server accepts only while this holder's znode exists.
 
         If you do not commit them, they are committed when the block ends without an error.
 
@@ -127,7 +127,7 @@ class Held:
             _log.warning("%s", self._error())
 
     def _give_up(self, reason: str) -> None:
-        """As a loss, but one that was meant and is no cause for a warning."""
+        """Mark the lock as lost without a warning, for a loss that is intended."""
         self._loss = self._loss or reason
         self._is_loss_known = True
         self._body.cancel()
@@ -158,11 +158,11 @@ class Held:
 
 
 class GuardedTransaction(Transaction):
-    """A transaction that the server refuses once the lock is lost.
+    """A transaction that the server rejects once the lock is lost.
 
         (stat,) = await held.transaction().set("/report", data).commit()
 
-    `Held.transaction` makes it.
+    `Held.transaction` creates it.
     """
 
     def __init__(self, held: Held) -> None:
@@ -177,11 +177,11 @@ class GuardedTransaction(Transaction):
         return super()._add(path, op)
 
     async def commit(self) -> list[str | Stat | None]:
-        """Do all writes, or none; return one result per write. After a success the transaction is empty again.
+        """Apply all writes or none, and return one result per write. After a success the transaction is empty again.
 
-        Raises LockLostError if the lock is lost, and the RequestError of a write that cannot be done; then nothing was
-        written. Raises ConnectionLossError if no answer came: then all of it may have been written, but only while the
-        lock was held.
+        Raises LockLostError if the lock is lost, or the RequestError of a write that failed. In both cases nothing was
+        written. Raises ConnectionLossError if no reply arrived. Then the transaction may have been committed, but only
+        while the lock was held.
         """
         held = self._held
         held._uncommitted.pop(self, None)

@@ -1,4 +1,4 @@
-"""Locks, read-write locks, semaphores and elections: one fair line, with different rules for whose turn it is."""
+"""Locks, read-write locks, semaphores and elections. All use one fair queue, and differ in who may hold it together."""
 
 from __future__ import annotations
 
@@ -28,43 +28,43 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 _Turns = list[tuple[Hashable, AbstractAsyncContextManager[Held]]]
-"""Each with the task that began it."""
+"""Open acquisitions, each with the task that began it."""
 
 _NAME_BYTES_MAX: Final = 65_536
 _LEASES_MAX: Final = 10**100 - 1
-"""The number is part of each contender's name, and others read no more digits."""
+"""The number is part of each contender's name, and other contenders parse at most 100 digits."""
 _RELEASE_S_MAX: Final = 1.0
-"""How long leaving waits for a server's answer. After that the release goes on in the background."""
+"""How long a release waits for the server's reply. After that it continues in the background."""
 
 _SIGNS_OF_LOSS: Final = (LockLostError, SessionLostError, ConnectionLossError)
 
 _holdings: Final[dict[tuple[RecipeClient, str, Hashable], list[Lock]]] = {}
-"""What each owner holds at each path, to tell it when it would wait for itself."""
+"""The locks that each owner holds at each path, to detect an owner that would wait for itself."""
 
 _losses: Final[WeakKeyDictionary[RecipeClient, dict[str, bool]]] = WeakKeyDictionary()
-"""The paths whose locks a client has lost lately, to log when it has them again."""
+"""The paths of the locks that each client has lost recently, to log when it regains them."""
 _LOSSES_MAX: Final = 1000
 
 _log = logging.getLogger(__name__)
 
 
 class Lock:
-    """A fair lock with one holder at a time. `Client.lock` and `Client.write_lock` make it.
+    """A fair lock with one holder at a time. `Client.lock` and `Client.write_lock` create it.
 
         async with client.lock("/locks/report", name="worker 1", timeout_ms=5000) as held:
             await storage.write(row, fence=held.fence)
 
-    Entering waits for your turn, through lost connections and sessions. It raises LockTimeoutError after `timeout_ms`;
+    Entering waits for your turn, across lost connections and sessions. It raises LockTimeoutError after `timeout_ms`;
     0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio it is
-    cancelled once, as by `asyncio.timeout`. Any number of tasks may use one object, each for a turn of its own. It is
-    not reentrant. It also has `acquire` and `release`, and decorates async functions.
+    cancelled once, as by `asyncio.timeout`. Any number of tasks may use one object, and each waits for its own turn.
+    The lock is not reentrant. It also has `acquire` and `release`, and can decorate async functions.
 
-    `name` tells others who you are. `acl` is for your znode, and for `path` if that is missing. The lock excludes
-    kazoo's Lock, WriteLock and ReadLock on the same path; with `naming="curator"` it excludes Curator's
-    InterProcessMutex instead. Those two do not heed each other's names.
+    `name` tells others who you are. `acl` applies to your znode, and to `path` if that has to be created. The lock
+    excludes kazoo's Lock, WriteLock and ReadLock on the same path. With `naming="curator"` it excludes Curator's
+    InterProcessMutex instead; kazoo and Curator ignore each other's znodes.
 
-    With `cleanup`, a missing `path` and its missing parents are created as containers. The server deletes those, and
-    any data in them, some time after their last child has gone.
+    With `cleanup`, a missing `path` and its missing parents are created as containers. The server deletes those, with
+    any data in them, some time after their last child is gone.
     """
 
     _kind: Kind = "exclusive"
@@ -105,7 +105,7 @@ class Lock:
 
             names = [each.name for each in await client.lock("/locks/report").contenders()]
 
-        Asking does not put you in line.
+        This does not make you a contender.
         """
         return await in_any_term(self._client, partial(read_contenders, path=self.path))
 
@@ -124,7 +124,7 @@ class Lock:
     async def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> Held | None: ...
 
     async def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> Held | None:
-        """Take the lock until `release`, for code that cannot be one block.
+        """Take the lock until `release`, for code that does not fit into one block.
 
             held = await lock.acquire(timeout_ms=5000)
             try:
@@ -132,8 +132,8 @@ class Lock:
             finally:
                 await lock.release()
 
-        Raises LockTimeoutError after `timeout_ms`, which by default is the lock's. With `blocking=False` it tries once,
-        and returns None instead. A loss cancels nothing: ask `held.check()` or `held.wait_lost()`.
+        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's. With `blocking=False` it tries once,
+        and returns None instead. A loss cancels nothing: call `held.check()` or `held.wait_lost()`.
         """
         limit_ms = self._limit_ms(blocking, timeout_ms)
         try:
@@ -146,11 +146,11 @@ class Lock:
             return None
 
     async def release(self) -> None:
-        """Give back what `acquire` took; any task may. Raises LockLostError if the lock was lost meanwhile.
+        """Release the lock that `acquire` took, from any task. Raises LockLostError if it was lost meanwhile.
 
             await lock.release()
 
-        It cannot know whether your work went well, so it commits nothing of `held.transaction()`.
+        It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`.
         """
         await self._take_out(self._acquired).__aexit__(None, None, None)
 
@@ -168,17 +168,17 @@ class Lock:
         return locked
 
     def held_by(self, owner: Hashable) -> AbstractAsyncContextManager[Held]:
-        """As `async with lock`, for an owner other than the current task.
+        """Like `async with lock`, but for an owner other than the current task.
 
             async with lock.held_by(request_id) as held:
                 await handle(request, held)
 
-        The owner decides only what counts as taking the lock again.
+        The owner is only used to detect an attempt to take the same lock again.
         """
         return self._turn(owner, self.timeout_ms, cancels=True, commits=True)
 
     def _limit_ms(self, blocking: bool, timeout_ms: float | None) -> float | None:
-        """What the arguments of `acquire` come to."""
+        """Validate the arguments of `acquire`, and return its time limit."""
         if not isinstance(blocking, bool):
             raise TypeError(f"blocking is True or False, not {blocking!r}; give a time limit as timeout_ms=...")
         arguments.check_wait_ms(timeout_ms)
@@ -194,7 +194,7 @@ class Lock:
         return held
 
     def _take_out(self, turns: _Turns) -> AbstractAsyncContextManager[Held]:
-        """The current task's latest turn. A notebook's cell or a fixture may end a turn of another task."""
+        """Remove and return the current task's latest acquisition. A notebook cell or fixture may end another's."""
         task = _current_task()
         own = [entry for entry in turns if entry[0] is task]
         if not turns:
@@ -254,9 +254,9 @@ class Lock:
         tries_once = timeout_ms == 0
         if self._waits_for_itself(own) and (self in own or not tries_once):
             raise self._reentry()
-        # A second share of the owner's must not wait: one who came in between may be waiting for the first.
+        # An owner's second read lock must not wait: a writer in between may be waiting for the first one.
         waits = not tries_once and not (own and self._kind == "read")
-        # One try needs an answer, and without a server it ends when a session would.
+        # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._client.timeout_ms if tries_once else timeout_ms
         is_in_line_again = False
         with anyio.move_on_after(math.inf if limit_ms is None else limit_ms / 1000):
@@ -304,26 +304,26 @@ class Lock:
 
 
 class ReadLock(Lock):
-    """A lock that readers share, while no writer holds it or came before them. `Client.read_lock` makes it.
+    """A lock that readers share while no writer holds it or is ahead of them. `Client.read_lock` creates it.
 
         async with client.read_lock("/locks/catalog"):
             rows = await storage.read()
 
-    Its writers are `Client.write_lock` and `Client.lock` on the same path, and kazoo's WriteLock. kazoo's plain Lock
-    ignores readers. Everything else is as with `Lock`.
+    The writers are `Client.write_lock` and `Client.lock` on the same path, and kazoo's WriteLock. kazoo's plain Lock
+    ignores readers. Everything else works as for `Lock`.
     """
 
     _kind = "read"
 
 
 class Semaphore(Lock):
-    """A fair lock with up to `leases` holders at a time. `Client.semaphore` makes it.
+    """A fair lock with up to `leases` holders at a time. `Client.semaphore` creates it.
 
         async with client.semaphore("/limits/downloads", 3):
             await download(url)
 
-    Entering raises ConfigError while others use the path with another number of leases. Everything else is as with
-    `Lock`, but kazoo's and Curator's semaphores need paths of their own.
+    Entering raises ConfigError while others use the path with a different number of leases. Everything else works as
+    for `Lock`, but kazoo's and Curator's semaphores need separate paths.
     """
 
     _kind = "lease"
@@ -347,12 +347,12 @@ class Semaphore(Lock):
 
     @property
     def leases(self) -> int:
-        """How many may hold it at a time."""
+        """The maximum number of holders at a time."""
         return self._leases
 
 
 class Election(Lock):
-    """A lock whose holder leads. `Client.election` makes it.
+    """A leader election: a lock whose holder is the leader. `Client.election` creates it.
 
         async with client.election("/leaders/nightly", name="worker 1") as held:
             await run_nightly_jobs(held)
@@ -361,18 +361,18 @@ class Election(Lock):
     """
 
     async def leader(self) -> Contender | None:
-        """Return the contender that leads now.
+        """Return the current leader.
 
             leader = await client.election("/leaders/nightly").leader()
 
-        It is None if nobody stands for election.
+        The result is None if there are no candidates.
         """
         return next(iter(await self.contenders()), None)
 
     async def run(self, function: Callable[[Held], Awaitable[T]]) -> T:
-        """Call `function(held)` each time you come to lead, until it returns or raises; return what it returns.
+        """Call `function(held)` each time you become the leader, until it returns or raises. Returns its result.
 
-        When you lose the lead, the call is cancelled and you stand for election again.
+        If you lose the leadership, the call is cancelled and you rejoin the election.
 
             await client.election("/leaders/nightly").run(run_nightly_jobs)
         """
@@ -385,11 +385,12 @@ class Election(Lock):
                     return await function(held)
             except LockLostError:
                 if held is None or not held.is_lost:
-                    raise  # It is another lock's.
+                    raise  # The error comes from another lock.
 
 
 def _current_task() -> Hashable:
-    return cast("Hashable", anyio.get_current_task().coro)  # A lock may outlive its task, whose id a new one can get.
+    # Not the task's id: a lock may outlive its task, and ids are reused.
+    return cast("Hashable", anyio.get_current_task().coro)
 
 
 def is_sign_of_loss(error: Exception) -> bool:

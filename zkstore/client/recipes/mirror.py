@@ -1,6 +1,6 @@
-"""A live copy of a subtree: the mapping that you hold, and the readers of its changes.
+"""The mirror recipe: a live copy of a subtree as a mapping, and iterators over its changes.
 
-`mirror_copy` has the znodes. On each connection `mirror_sources` keeps them up to date, as well as that server allows.
+`mirror_copy` holds the znodes. `mirror_sources` keeps them up to date, by the best means that each server offers.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     from zkstore.client.term import Term
 
 HOLD_BYTES = 4 << 20
-"""While a reader has more than this unread, the mirror asks its server for nothing new."""
+"""Backpressure: while a reader has more than this unread, the mirror requests no new changes."""
 UNREAD_BYTES_MAX = 64 << 20
 
-_CHANGE_BYTES: Final = 400  # what Python needs for one, without its data
+_CHANGE_BYTES: Final = 400  # Python's memory overhead for one change, without its data
 _YIELD_EVERY: Final = 256
 _PAUSE_S: Final = 0.05
 _PASSING: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError)
@@ -54,18 +54,17 @@ _log = logging.getLogger("zkstore.client.mirror")
 
 
 class Mirror(Mapping[str, Znode]):
-    """The znodes at and below one path, by their full paths, in memory and kept up to date.
+    """A live, in-memory copy of the znodes at and below one path, keyed by their full paths.
 
-    Between two `await`s the mapping is the subtree as of one moment, `zxid`, and it goes back only if the
-    servers' data is wiped or restored. It outlives connections and sessions, and its path need not exist. It leaves out
-    znodes that you may not read, and all below them.
+    Between two `await`s the mapping is a consistent view of the subtree at `zxid`. It goes back in time only if the
+    servers' data is wiped or restored. It survives lost connections and sessions, and its path need not exist. It omits
+    znodes that you may not read, and everything below them.
 
     Entering waits for the first copy, and raises NoAuthError if you may not read the path itself. A client with
-    `wait=False` does not wait for a server that is away: the mirror is then empty and `is_behind` until one answers.
-
+    `wait=False` does not wait for an unreachable server: the mirror is then empty and `is_behind` until one answers.
     The counts in `/zookeeper/quota` change without a txn, so a mirror does not follow them.
 
-    zkstore's servers tell every change, also those that happened while the client was away. With other servers the
+    A zkstore server sends every change, including those made while the client was disconnected. With other servers the
     mirror reads again after each watch event, and may miss versions: see `is_exact` and `is_of_one_moment`.
 
     Example:
@@ -89,8 +88,8 @@ class Mirror(Mapping[str, Znode]):
         self._syncs = self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
-        self._term: Term | None = None  # in which the copy last moved on
-        self._trouble = ""  # what was logged, until the mirror has caught up
+        self._term: Term | None = None  # the session in which the copy was last updated
+        self._trouble = ""  # the problem that was last logged, until the mirror has caught up
         self._failure: Exception | None = None
 
     def __repr__(self) -> str:
@@ -116,7 +115,7 @@ class Mirror(Mapping[str, Znode]):
         return iter(list(self._entered()))
 
     def snapshot(self) -> dict[str, Znode]:
-        """The znodes of this moment, parents first. `keys`, `values` and `items` are of a snapshot, too.
+        """Return the current znodes as a dict, parents first. `keys`, `values` and `items` also use a snapshot.
 
         Example:
             for path, znode in mirror.snapshot().items():
@@ -135,7 +134,7 @@ class Mirror(Mapping[str, Znode]):
 
     @property
     def zxid(self) -> int:
-        """The moment that the mapping shows; -1 before the first copy.
+        """The zxid that the mapping reflects; -1 before the first copy.
 
         Example:
             has_my_write = mirror.zxid >= stat.mzxid
@@ -144,9 +143,9 @@ class Mirror(Mapping[str, Znode]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mirror knows that it may lack changes: it is disconnected, catching up, held back or closed.
+        """Whether the mirror may be missing changes: it is disconnected, catching up, held back by a reader, or closed.
 
-        A connection that has gone silent counts only once the client gives it up. If you must be sure, call `sync`.
+        A silent connection counts only once the client has abandoned it. If you must be sure, call `sync`.
 
         Example:
             if services.is_behind:
@@ -156,7 +155,7 @@ class Mirror(Mapping[str, Znode]):
 
     @property
     def is_exact(self) -> bool:
-        """Whether the mirror has seen every change since you entered it. False once it has had to compare.
+        """Whether the mirror has seen every change since you entered it. False once it has had to reread and compare.
 
         Example:
             if not mirror.is_exact:
@@ -166,8 +165,10 @@ class Mirror(Mapping[str, Znode]):
 
     @property
     def is_of_one_moment(self) -> bool:
-        """Always true with zkstore's servers. With others it is false while the subtree changes faster than the mirror
-        can read it; each znode is then as of `zxid` or later.
+        """Whether the mapping is a consistent view at `zxid`, which it always is with zkstore's servers.
+
+        With other servers it is false while the subtree changes faster than the mirror can read it. Each znode is then
+        as of `zxid` or later.
 
         Example:
             if accounts.is_of_one_moment:
@@ -178,12 +179,12 @@ class Mirror(Mapping[str, Znode]):
     # --- waiting ----------------------------------------------------------------------------------
 
     def changes(self) -> Changes:
-        """First each znode that is there now, parents first, and then each change once and in order.
+        """Iterate over the current znodes, parents first, and then over each change, once and in order.
 
-        Each call gives a reader of its own, which ends when the mirror is closed. A change is a create, a set or a
+        Each call returns an independent reader, which ends when the mirror is closed. A change is a create, a set or a
         delete; a new ACL or child only updates the Stat in the mapping. The mapping may be ahead of a reader.
 
-        A slow reader holds the mirror back. While somebody waits in `sync` it cannot, and it raises
+        A slow reader holds the mirror back, except while somebody waits in `sync`. In that case the reader raises
         MirrorOverflowError once 64 MiB are unread.
 
         Example:
@@ -196,7 +197,7 @@ class Mirror(Mapping[str, Znode]):
         return reader
 
     async def sync(self) -> None:
-        """Wait until the mapping has all that was committed before this call, through reconnections if need be.
+        """Wait until the mapping has everything that was committed before this call, across reconnects if necessary.
 
         Example:
             await client.set("/config/limit", b"5")
@@ -216,7 +217,7 @@ class Mirror(Mapping[str, Znode]):
             await anyio.sleep(_PAUSE_S)
 
     async def _reach(self, term: Term, zxid: int) -> bool:
-        """Wait for a zxid that `term` has seen. False if that ends first, since the next may meet other data."""
+        """Wait for a zxid seen in this session. Returns False if it ends first, since the next may see other data."""
         undo = term.on_end(self._moved.ring)
         self._syncs += 1
         try:
@@ -242,7 +243,7 @@ class Mirror(Mapping[str, Znode]):
         if self._is_closed:
             raise ClientError(f"the {self._noun} of {self.path} is closed")
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Mirror:
         if self._is_used:
@@ -279,9 +280,9 @@ class Mirror(Mapping[str, Znode]):
         try:
             with anyio.CancelScope() as self._scope:
                 while not self._is_closed:
-                    await self._follow(await self._client.term())  # It raises once the client has ended for good.
+                    await self._follow(await self._client.term())  # This raises once the client has ended.
         except Exception as error:  # noqa: BLE001
-            self._failure = error  # Those who wait for the mirror raise it.
+            self._failure = error  # Tasks that wait for the mirror raise it.
         finally:
             if not self._is_closed and self._failure is None:
                 how = "is closed" if self._session.is_closed else f"has ended ({self._session.state.value})"
@@ -291,7 +292,7 @@ class Mirror(Mapping[str, Znode]):
             self._close()
 
     async def _follow(self, term: Term) -> None:
-        """Keep the copy up to date within one session, on one connection after the other."""
+        """Keep the copy up to date during one session, across its connections."""
         pause_s = _PAUSE_S
         while not self._is_closed and not term.is_over:
             try:
@@ -313,7 +314,8 @@ class Mirror(Mapping[str, Znode]):
             _log.warning("the %s of %s is behind, and keeps trying: %s", self._noun, self.path, trouble)
 
     def _publish(self, changes: list[Change]) -> None:
-        if self._term is None:  # Only a mirror that was entered without a server has readers before its first copy.
+        # This is the first copy. Readers exist already only if the mirror was entered without a server.
+        if self._term is None:
             self._change_count += 1
             changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
         self._term = self._link.term
@@ -332,7 +334,7 @@ class Mirror(Mapping[str, Znode]):
 
 
 class Changes:
-    """One reader of a mirror's changes; see `Mirror.changes`. It stops holding the mirror back when you drop it.
+    """An iterator over a mirror's changes; see `Mirror.changes`. It stops holding the mirror back when you drop it.
 
     Example:
         changes = mirror.changes()
@@ -352,7 +354,7 @@ class Changes:
     async def __anext__(self) -> Change:
         mirror = self._mirror
         self._count += 1
-        if not self._count % _YIELD_EVERY:  # Else a long backlog would keep the loop from sending pings.
+        if not self._count % _YIELD_EVERY:  # Yield to the loop, or a long backlog would keep it from sending pings.
             await anyio.lowlevel.checkpoint()
         while (change := next(self._batch, None)) is None:
             if self._batches:
@@ -375,11 +377,11 @@ class Changes:
         return change
 
     def _take_ready(self) -> list[Change]:
-        """Some of the changes that have come already. A thread takes them at once, since each call costs it a wait."""
+        """Return a batch of the changes that have arrived. This saves a blocking caller a thread switch for each."""
         return list(islice(self._batch, _YIELD_EVERY))
 
     async def aclose(self) -> None:
-        """Stop reading, and drop what is unread."""
+        """Stop reading, and discard unread changes."""
         self._is_closed, self._batch = True, iter(())
         self._batches.clear()
         self._mirror._readers.discard(self)

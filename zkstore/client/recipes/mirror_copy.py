@@ -1,4 +1,4 @@
-"""A mirror's znodes, and the two ways in which they move on: by a stream's entries, or by comparing with new reads."""
+"""A mirror's znodes. They are updated either by applying a stream's entries, or by comparing with fresh reads."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from zkstore.wire import mirror as wire
 
 
 class Znode(NamedTuple):
-    """One version of a znode. `data` is None where it is null, which is not the same as empty.
+    """One version of a znode. `data` is None if it is null, which is not the same as empty.
 
     Example:
         data, stat = mirror["/config/limit"]
@@ -24,7 +24,7 @@ class Znode(NamedTuple):
 
 
 class ChangeKind(Enum):
-    """What happened to a znode. One that an ACL opens or closes to you counts as created or deleted.
+    """What happened to a znode. An ACL change that reveals or hides it counts as a create or a delete.
 
     Example:
         if change.kind is ChangeKind.DELETED: ...
@@ -40,12 +40,12 @@ class Change(NamedTuple):
 
     Attributes:
         znode: the znode after the change; for DELETED, its last version.
-        zxid: of the txn; the changes of a multi share it. It goes back only if the servers' data does. Where `is_exact`
-            is false or `is_initial` is true, it is the moment at which the mirror looked.
-        is_initial: the znode was already there when you called `changes()`.
-        is_exact: false if the mirror found the change by comparing. Then other versions or znodes may have come and
-            gone unseen.
-        is_last: no more changes with this zxid follow. If you keep your own state, it is of one moment now.
+        zxid: the txn's zxid, which the changes of a multi share. It goes back only if the servers' data does. If
+            `is_exact` is false or `is_initial` is true, it is the zxid at which the mirror read the znode.
+        is_initial: whether the znode already existed when you called `changes()`.
+        is_exact: false if the mirror found the change by comparing. Then it may have missed other versions, or znodes
+            that were created and deleted.
+        is_last: whether this is the last change with this zxid. If you keep your own state, it is now consistent.
 
     Example:
         async for change in mirror.changes():
@@ -61,7 +61,7 @@ class Change(NamedTuple):
     is_last: bool = False
 
 
-# A NamedTuple's own constructor takes twice as long, and these run for each znode and each change.
+# These run for each znode and each change, and a NamedTuple's own constructor takes twice as long.
 _stat: Final = partial(tuple.__new__, Stat)
 _znode: Final = partial(tuple.__new__, Znode)
 _change: Final = partial(tuple.__new__, Change)
@@ -71,12 +71,12 @@ _DELETED: Final = ChangeKind.DELETED
 
 
 def parent_of(path: str) -> str:
-    """The path of a znode's parent."""
+    """Return the path of a znode's parent."""
     return path.rpartition("/")[0] or "/"
 
 
 def znode_of(image: bytes) -> Znode:
-    """Decode the body of a getData answer."""
+    """Decode the body of a getData reply."""
     at = len(image) - STAT_BYTES
     return _znode((None if image[0] > 0x7F else image[4:at], _stat(STAT.unpack_from(image, at))))
 
@@ -92,13 +92,13 @@ def with_ends(changes: list[Change]) -> list[Change]:
 
 
 class Copy:
-    """The znodes at and below `top` by the user's paths, parents first.
+    """The znodes at and below `top`, keyed by the user's paths, parents first.
 
     Attributes:
-        zxid: the moment that they are of; -1 before the first.
-        ticket: lets a server resume after `zxid`; empty if the copy was not made by a stream.
+        zxid: the zxid that the copy reflects; -1 before the first copy.
+        ticket: the mirror ticket with which a server resumes after `zxid`; empty if the copy is not from a stream.
         is_exact: whether no change can have been missed so far.
-        edits: it grows before and after each change of `znodes`, so another thread can tell a read of one moment.
+        edits: a seqlock. It grows before and after each update of `znodes`, so other threads can detect a torn read.
     """
 
     def __init__(self, top: str, chroot: Chroot) -> None:
@@ -116,7 +116,7 @@ class Copy:
         return dict(zip([path[at:].decode() or "/" for path in paths], map(znode_of, images), strict=True))
 
     def apply(self, entries: Iterable[list[Any]]) -> list[Change]:
-        """Apply the entries of whole txns. Each REPLACED has all of its decoded `rows` as its last field."""
+        """Apply the entries of whole txns. The last field of each REPLACED entry must hold its decoded `rows`."""
         self.edits += 1
         try:
             return self._apply(entries)
@@ -167,7 +167,7 @@ class Copy:
         return self._compare(gone | rows, zxid, is_exact=is_exact)
 
     def compare(self, found: Mapping[str, Znode | None], zxid: int, *, is_exact: bool) -> list[Change]:
-        """Take these znodes, None for one that is gone. Deletions come first, and the rest in the order of zxids."""
+        """Merge freshly read znodes (None: deleted), and return the changes: deletions first, the rest by zxid."""
         self.edits += 1
         try:
             return self._compare(found, zxid, is_exact=is_exact)
@@ -176,7 +176,7 @@ class Copy:
 
     def _compare(self, found: Mapping[str, Znode | None], zxid: int, *, is_exact: bool) -> list[Change]:
         znodes = self.znodes
-        if self.zxid < 0 and not znodes:  # Nobody reads changes before the first moment.
+        if self.zxid < 0 and not znodes:  # Nobody reads changes before the first copy.
             znodes.update((path, znode) for path in sorted(found) if (znode := found[path]) is not None)
             return []
         self.is_exact &= is_exact

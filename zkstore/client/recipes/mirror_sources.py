@@ -1,7 +1,7 @@
 """Keeps a mirror's copy up to date on one connection: by a zkstore server's stream, or else by watches and reads.
 
-Each connection is asked anew what its server offers, because an ensemble may be mixed. All requests are tied to that
-connection, so that none reaches a server that would hang up on it.
+Each new connection is probed for the stream, because an ensemble may mix both kinds of server. All requests are pinned
+to that connection, so that none reaches a server that would close the connection on it.
 """
 
 from __future__ import annotations
@@ -67,20 +67,20 @@ class Bell:
         self._event: anyio.Event | None = None
 
     def ring(self) -> None:
-        """Wake those that wait now."""
+        """Wake the tasks that are waiting now."""
         event, self._event = self._event, None
         if event is not None:
             event.set()
 
     async def wait(self) -> None:
-        """Wait for the next ring."""
+        """Wait for the next `notify`."""
         if self._event is None:
             self._event = anyio.Event()
         await self._event.wait()
 
 
 async def while_worth_waiting(client: RecipeClient, wait: Callable[[], Awaitable[object]]) -> bool:
-    """Wait for what needs a server. False if that is away and the client has `wait=False`. It may cancel `wait`."""
+    """Await `wait`, which needs a server. With `wait=False` and no server, cancel it and return False."""
     while client._is_worth_waiting:
         with anyio.move_on_after(_LOOK_S):
             await wait()
@@ -89,17 +89,17 @@ async def while_worth_waiting(client: RecipeClient, wait: Callable[[], Awaitable
 
 
 def check(reply: Reply, path: str) -> None:
-    """Raise the error that an answer has, if any."""
+    """Raise the error of a reply, if it has one."""
     if reply.code:
         raise error_for(reply.code, path)
 
 
 class Link:
-    """What lasts from one connection to the next. `publish` gets the changes each time the copy has moved on.
+    """Updates a mirror's copy, with one source per connection. `publish` gets the changes after each update.
 
     Attributes:
-        bell: wakes the source.
-        term: the session in which the copy is being followed. Only within one do zxids surely mean the same.
+        notifier: wakes the current source.
+        term: the session in which the copy is being updated. Zxids are surely comparable only within one session.
     """
 
     def __init__(
@@ -125,22 +125,22 @@ class Link:
 
     @property
     def wanted_zxid(self) -> int:
-        """Somebody waits for the copy to get there."""
+        """The zxid that a caller is waiting for the copy to reach, or -1."""
         return self._wanted[1] if self._wanted[0] is self.term else -1
 
     def want(self, term: Term, zxid: int) -> None:
-        """Have the copy move on to a zxid that `term` has seen, even if nothing in it changes."""
+        """Ask for the copy to advance to a zxid seen in the session of `term`, even if none of its znodes change."""
         if not term.is_over:
             self._wanted = term, (max(self._wanted[1], zxid) if self._wanted[0] is term else zxid)
         self.bell.ring()
 
     def close(self) -> None:
-        """Leave the copy as it is from now on."""
+        """Stop updating the copy."""
         if self._source is not None:
             self._source.lose()
 
     async def follow(self, host: RecipeClient, term: Term) -> None:
-        """Keep the copy up to date until the connection is lost, or the source has to start again."""
+        """Keep the copy up to date until the connection is lost, or the source has to restart."""
         session, connections = self.session, []
         probe = PathWatchRequest(wire.PROBE, False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
@@ -161,10 +161,10 @@ class Link:
 
 
 class _Source:
-    """One way to follow a subtree, on one connection.
+    """The base class for following a subtree on one connection.
 
     Attributes:
-        needs_undoing: the server may have something for it that has to be removed.
+        needs_undoing: whether the server may still have a stream or a watch that must be removed.
     """
 
     def __init__(self, link: Link, connection: int) -> None:
@@ -186,10 +186,10 @@ class _Source:
             await self._undo()
 
     def take(self, zxid: int, frame: bytes) -> None:
-        """For the session: a frame of a stream."""
+        """Called by the session with each frame of the stream."""
 
     def lose(self) -> None:
-        """For the session: the connection is gone."""
+        """Called by the session when the connection is lost."""
         if not self.closed:
             self.closed, self._link.is_current = True, False
             self._link.bell.ring()
@@ -198,7 +198,7 @@ class _Source:
         return await self._session.request(opcode, body, on_reply, connection=self.connection)
 
     async def _sync(self) -> None:
-        """Let the server catch up with its leader. One that only reads has none, and may stay behind the copy."""
+        """Let the server catch up with its leader. A read-only server has none, and may stay behind the copy."""
         copy, zxids = self._copy, []
         with suppress(NotReadOnlyError):
             body = PathRequest(b"/").encode()
@@ -214,13 +214,13 @@ class _Source:
                 copy.zxid, copy.ticket, copy.is_exact = 0, b"", False
 
     async def _rest(self, *, is_held: bool) -> None:
-        """Wait for something to do. A reader that is dropped says nothing, so a held mirror looks now and then."""
+        """Wait for work. A dropped reader gives no notice, so a mirror that is held back polls."""
         with anyio.move_on_after(_LOOK_S if is_held else None):
             await self._link.bell.wait()
 
 
 class _Stream(_Source):
-    """A zkstore server sends the changes (`wire.mirror`). They are applied as they arrive, before any later answer."""
+    """Receives changes from a zkstore server (`wire.mirror`), and applies them on arrival, before any later reply."""
 
     def __init__(self, link: Link, connection: int) -> None:
         super().__init__(link, connection)
@@ -230,7 +230,7 @@ class _Stream(_Source):
 
     async def run(self) -> None:
         link, copy, marked_zxid = self._link, self._copy, -1
-        while link.is_held():  # Else each new connection would bring another window of changes that nobody reads.
+        while link.is_held():  # Otherwise each new connection would add another window of unread changes.
             await self._rest(is_held=True)
             if self.closed:
                 return
@@ -243,7 +243,7 @@ class _Stream(_Source):
                 await self._say(MirrorRequest(Verb.MORE, self.number, taken_bytes=taken_bytes))
             elif link.wanted_zxid > max(copy.zxid, marked_zxid):
                 marked_zxid = link.wanted_zxid
-                if self._session.last_zxid < marked_zxid:  # This is not the server that `sync` has asked.
+                if self._session.last_zxid < marked_zxid:  # `sync` went to another server, and this one may lag.
                     await self._sync()
                 await self._say(MirrorRequest(Verb.MARK, self.number))
             else:
@@ -270,7 +270,8 @@ class _Stream(_Source):
             return
         try:
             self._take(zxid, frame)
-        except (LookupError, ValueError, TypeError, struct.error) as error:  # It ends this mirror, not the session.
+        # This ends the mirror, but not the session.
+        except (LookupError, ValueError, TypeError, struct.error) as error:
             self._end = ClientError(f"the server sent changes that do not fit the mirror of {self._copy.top}")
             self._end.__cause__ = error
             self.lose()
@@ -299,16 +300,17 @@ class _Stream(_Source):
 
 
 class _Watching(_Source):
-    """Watch events say which znodes to read again.
+    """Follows a subtree on any server, by rereading the znodes that watch events name.
 
-    An event arrives before any answer that shows its change. So if no event is left when the last answer of a pass
-    arrives, all that was read is of that moment.
+    An event arrives before any reply that shows its change. So if no event is pending when the last reply of a pass
+    arrives, everything that was read is consistent at that zxid.
     """
 
     def __init__(self, link: Link, connection: int) -> None:
         super().__init__(link, connection)
         self._is_persistent = False
-        self._due: dict[str, bool] = dict.fromkeys([link.copy.top, *link.copy.znodes], True)  # true: list it, too
+        # The paths to read. True means that their children must be listed, too.
+        self._due: dict[str, bool] = dict.fromkeys([link.copy.top, *link.copy.znodes], True)
         self._found: dict[str, Znode | None] = {}
         self._refused: set[str] = set()
         self._children: dict[str, set[str]] = {path: set() for path in link.copy.znodes}
@@ -325,7 +327,7 @@ class _Watching(_Source):
         await self._watch_all()
         passes = 0
         while not self.closed:
-            if link.wanted_zxid > copy.zxid:  # No event tells of a new ACL, so this is the time to try again.
+            if link.wanted_zxid > copy.zxid:  # An ACL change fires no event, so retry the unreadable znodes now.
                 self._due |= dict.fromkeys(self._refused, True)
                 self._due.setdefault(copy.top, False)
             if not self._due or link.is_held():
@@ -333,7 +335,8 @@ class _Watching(_Source):
                 continue
             start_zxid, passes = self._session.last_zxid, passes + 1
             await self._read_due()
-            # If much of what was read has changed again, more passes would find no quiet moment, and only delay it.
+            # If much of what was read has changed again, more passes would only delay the update, not make it
+            # consistent.
             is_hopeless = passes >= _PASSES_MAX or len(self._due) > max(_DUE_MANY, len(self._found) // 2)
             if not self.closed and (self._quiet_zxid is not None or is_hopeless):
                 zxid = max(copy.zxid, start_zxid if self._quiet_zxid is None else self._quiet_zxid)
@@ -345,7 +348,7 @@ class _Watching(_Source):
     # --- watches ----------------------------------------------------------------------------------
 
     async def _watch_all(self) -> None:
-        """Leave a persistent recursive watch, if the server has them. The session tries that safely."""
+        """Add a persistent recursive watch, if the server supports that. The session makes the attempt safe."""
         top, self.needs_undoing = self._link.top, True
         body = AddWatchRequest(top, AddWatchMode.PERSISTENT_RECURSIVE).encode()
         reply = await self._ask(Opcode.ADD_WATCH, body, partial(self._note, PathWatch.PERSISTENT_RECURSIVE, top))
@@ -375,7 +378,7 @@ class _Watching(_Source):
                 self._session.watches.fragile[self] = path
 
     def put(self, event: WatchEvent) -> None:
-        """For the watch table: one more event."""
+        """Called by the watch table with each event."""
         if self.closed:
             return
         if event.type > EventType.NODE_CHILDREN_CHANGED:  # Another user of this client has removed the watch.
@@ -389,13 +392,13 @@ class _Watching(_Source):
         self._link.bell.ring()
 
     def fail(self, error: ClientError) -> None:
-        """For the watch table: no more events."""
+        """Called by the watch table when no more events will come."""
         self.lose()
 
     # --- reading ----------------------------------------------------------------------------------
 
     async def _read_due(self) -> None:
-        """One pass: read what is due, and all that turns up below it."""
+        """Do one pass: read the paths that are due, and every new znode below them."""
         work, self._due = self._due, {}
         while work and not self.closed:
             wanted, work = sorted(work.items()), {}
@@ -409,7 +412,7 @@ class _Watching(_Source):
                 work = await self._await_top()
 
     def _requests(self, path: str, *, lists: bool) -> Iterable[PlannedRequest]:
-        """The children come first: if one is added between the two reads, an event says so."""
+        """Yield the reads for one znode. The listing comes first, so a child added in between fires an event."""
         server_path = self._link.chroot.to_server(path)
         body = PathWatchRequest(server_path, not self._is_persistent).encode()
         if lists:
@@ -422,7 +425,7 @@ class _Watching(_Source):
             self._note(kind, path, code)
 
     async def _await_top(self) -> dict[str, bool]:
-        """Leave a one-shot watch for the top to be created; return it as work if it is there by now."""
+        """Set a one-shot watch for the creation of the top znode. If it exists by now, return it as work."""
         top = self._link.top
 
         def note(code: int) -> None:
@@ -432,7 +435,7 @@ class _Watching(_Source):
         return {} if reply.code or self._copy.top in self._refused else {self._copy.top: True}
 
     def _take_read(self, path: str, listing: Reply | None, reply: Reply) -> dict[str, bool]:
-        """Note what was read of one znode, and return what has to be read next."""
+        """Record the replies for one znode, and return what has to be read next."""
         top, children = self._copy.top, self._children
         for each in (listing, reply):
             if each is not None and each.code not in _ABSENT:

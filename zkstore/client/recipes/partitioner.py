@@ -1,10 +1,10 @@
-"""Members share a set of partitions.
+"""The partitioner recipe: members divide a set of partitions among themselves.
 
-    members/<guid>__<digest>__0000000007    ephemeral; the digest stands for its set of partitions
-    plan                                    for each partition, in order, the sequence number of the member to hold it
-    locks/<partition>/...                   the lock that its holder has
+    members/<guid>__<digest>__0000000007    ephemeral; the digest identifies the member's set of partitions
+    plan                                    for each partition, in order, the sequence number of its assigned member
+    locks/<partition>/...                   the lock that the partition's holder has
 
-The plan only says who should ask for which lock. The locks alone keep two members from holding one partition.
+The plan only says which member should request which lock. The locks alone keep two members from holding one partition.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ Work = Callable[[Any, Held], Awaitable[object]]
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__[0-9a-f]{{16}}__(?P<number>{NUMBER})")
 _DIGEST: Final = slice(34, 50)
 _PARTITIONS_MAX: Final = 50_000
-"""The plan has to fit into one znode."""
+"""The plan must fit into one znode."""
 
 _log = logging.getLogger(__name__)
 
 
 def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int]:
-    """An owner for each partition. The members' shares differ by one at most, and as few as possible move."""
+    """Return an owner for each partition. Shares differ by at most one, and as few partitions as possible move."""
     had = Counter(owners)
     share, extra = divmod(len(owners), len(members))
     ranked = sorted(members, key=lambda member: (-had[member], member))
@@ -64,7 +64,7 @@ def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int
 
 
 class Partitioner(Site):
-    """Shares partitions evenly among all who call `run`. `Client.partitioner` makes it.
+    """Spreads partitions evenly over all members that call `run`. `Client.partitioner` creates it.
 
         async def consume(partition, held):
             async for row in rows_of(partition):
@@ -72,8 +72,8 @@ class Partitioner(Site):
 
         await client.partitioner("/shards", 16).run(consume)
 
-    `partitions` is a number, for 0 up to that number, or strings or whole numbers. All members must give the same, in
-    any order. `name` tells others who you are. kazoo's SetPartitioner needs a path of its own.
+    `partitions` is a list of strings or integers, or a number n for `range(n)`. All members must give the same
+    partitions, in any order. `name` tells others who you are. kazoo's SetPartitioner needs a separate path.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class Partitioner(Site):
 
             await client.partitioner("/shards", ["eu", "us", "asia"]).run(consume)
 
-        Each call is a task of its own. It is cancelled when its partition is to move, and the next member gets the
+        Each call runs in its own task. It is cancelled when its partition is reassigned, and the next member gets the
         partition once the call has ended. It is also cancelled when the session is lost; then you join again. If a call
         returns, you keep its partition. If one raises, the others are cancelled and `run` raises that error.
         """
@@ -159,7 +159,8 @@ class Partitioner(Site):
             await anyio.sleep_forever()
 
         async def hold() -> None:
-            with anyio.CancelScope(shield=True), body:  # The task group would cancel the function's clean-up too.
+            # Without the shield, the task group would cancel the function's clean-up too.
+            with anyio.CancelScope(shield=True), body:
                 await self._election(partition).run(work)
 
         body = new_body()
@@ -174,11 +175,12 @@ class Partitioner(Site):
         running: dict[str | int, Body],
         start: Callable[[str | int], Body],
     ) -> None:
-        """Keep the plan up to date and do as it says. Returns if somebody deletes the member's znode."""
+        """Keep the plan up to date, and follow it. Returns if somebody deletes this member's znode."""
         await znode.create()
-        await self._ensure(term.client, child_of(self.path, "locks"))  # A lock would leave it open to strangers.
+        # A lock would create it as a parent that anybody may add to.
+        await self._ensure(term.client, child_of(self.path, "locks"))
         while True:
-            # The plan is read first, so that the members are never older than those for whom it was made.
+            # Read the plan first, so that the member list is never older than the one that the plan was made for.
             while (plan := await vigil.get(self._plan)) is None:
                 await self._ensure(term.client, self._plan)
             names = await znode.without_twins(await vigil.children(self._members) or [])
@@ -205,7 +207,7 @@ class Partitioner(Site):
             await vigil.wait()
 
     def _owners_in(self, data: bytes | None) -> list[int | None]:
-        """A plan that cannot be read gives no partition an owner, and is replaced."""
+        """Parse the plan. An invalid plan leaves every partition without an owner, and is then replaced."""
         with suppress(ValueError, RecursionError):
             owners = json.loads(data or b"")
             if isinstance(owners, list) and len(owners) == len(self.partitions):

@@ -1,6 +1,6 @@
-"""What every recipe needs to outlive a lost connection: retries, a protected create, and one-shot watches.
+"""Helpers with which recipes survive a lost connection: retries, a protected create, and one-shot watches.
 
-Give them the operations of one `Term`; they raise SessionLostError when it ends.
+Pass them the operations of one `SessionLease`. They raise SessionLostError when that session ends.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _PAUSE_S: Final = 0.1
 
 
 class RecipeClient(Protocol):
-    """What a recipe needs of its `Client`."""
+    """The part of `Client` that recipes need."""
 
     @property
     def state(self) -> SessionState: ...
@@ -63,12 +63,12 @@ class RecipeClient(Protocol):
 
 
 async def retry(request: Callable[[], Awaitable[T]]) -> T:
-    """Repeat `request` until a server gives a lasting answer. It must be safe to do twice."""
+    """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice."""
     while True:
         try:
             return await request()
         except ConnectionLossError:
-            pass  # The next request waits for the next connection, and the session paces those.
+            pass  # No pause is needed: the next request waits for a connection, and the session paces those.
         except REFUSED_FOR_NOW:
             await anyio.sleep(_PAUSE_S)
 
@@ -76,7 +76,7 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
 async def in_any_term(
     client: RecipeClient, read: Callable[[Operations], Awaitable[T]], *, is_patient: bool = False
 ) -> T:
-    """Repeat `read` in the next session if one ends under it. Raises SessionLostError if no other will come."""
+    """Run `read`, and repeat it in the next session if its session ends. Raises SessionLostError if none follows."""
     while True:
         term = await client.term(is_patient=is_patient)
         with suppress(SessionLostError):
@@ -84,14 +84,14 @@ async def in_any_term(
 
 
 def why_gone(term: Term) -> str:
-    """Why an ephemeral znode of this term is no longer there; for people."""
+    """Return a message that says why an ephemeral znode of this session is gone."""
     if term._is_closed:
         return "the client was closed"
     return "its session ended, or no server answered in time" if term.is_over else "its znode was deleted"
 
 
 async def children_or_none(ops: Operations, path: str, watch: Lookout | None = None) -> list[str]:
-    """The names of the children. A parent that is missing has none: a container may vanish at any moment."""
+    """Return the children's names, or [] if the parent is missing, since a container may vanish at any time."""
     try:
         return await retry(partial(ops.children, path, watch=watch))
     except NoNodeError:
@@ -99,19 +99,19 @@ async def children_or_none(ops: Operations, path: str, watch: Lookout | None = N
 
 
 def mark_of(path: str) -> str:
-    """A znode that exists only within the transaction that deletes `path`. Only a watch can see it."""
+    """Return the release marker's path. It exists only inside the txn that deletes `path`, so only watches see it."""
     return f"{path}-released"
 
 
 class ProtectedZnode:
-    """An ephemeral sequential znode that exists at most once, however many answers get lost.
+    """An ephemeral sequential znode that exists at most once, however many replies are lost.
 
-    `prefix` is its name before the sequence number. It must hold a GUID that no other attempt or session uses.
-    `home` is the recipe's path, if that is above `parent`. With `cleanup`, missing parents are made as containers.
+    `prefix` is its name before the sequence number, and must contain a GUID that no other attempt or session uses.
+    `home` is the recipe's path, if that is above `parent`. With `cleanup`, missing parents are created as containers.
 
     Attributes:
-        name: the whole name, once `create` has returned.
-        siblings: the parent's children just after the create, if they came with the same round trip.
+        name: the full name, once `create` has returned.
+        siblings: the parent's children just after the create, if they arrived in the same round trip.
         leaves_mark: whether its delete also creates and deletes the znode `mark_of(path)`, in one transaction.
     """
 
@@ -145,9 +145,9 @@ class ProtectedZnode:
         return child_of(self._parent, self.name)
 
     async def create(self, is_wanted: Callable[[], bool] = lambda: True) -> Stat | None:
-        """Create it and its parents. Returns None if it stops being wanted first.
+        """Create the znode and its parents. Returns None if `is_wanted` turns false first.
 
-        Call `delete` afterwards in every case.
+        Always call `delete` afterwards.
         """
 
         async def attempt() -> Stat | None:
@@ -159,7 +159,8 @@ class ProtectedZnode:
                         return stat
             if not is_wanted():
                 return None
-            while True:  # Wanted or not: a server keeps a container that has never had a child.
+            # Finish even if it is no longer wanted: a server never deletes a container that has had no child.
+            while True:
                 with suppress(NoNodeError):
                     return await self._create_and_list()
                 await make_within(self._ops, self._home, self._parent, self._acl, container=self._cleanup)
@@ -167,11 +168,11 @@ class ProtectedZnode:
         try:
             return await retry(attempt)
         except anyio.get_cancelled_exc_class():
-            self._lost_an_answer = True  # The create may be under way, so `delete` has to search.
+            self._lost_an_answer = True  # The create may be in flight, so `delete` has to search for it.
             raise
 
     async def _create_and_list(self) -> Stat:
-        """Both requests are under way at once. The listing counts only if it shows the new znode."""
+        """Pipeline the create and a listing of the parent. The listing is used only if it has the new znode."""
         listed: list[str] = []
         failure: ZkStoreError | None = None
 
@@ -196,11 +197,11 @@ class ProtectedZnode:
         return stat
 
     async def _search(self) -> list[str]:
-        await self._ops.sync()  # This server may lag behind the one that took the create.
+        await self._ops.sync()  # This server may lag behind the one that received the create.
         return [name for name in await children_or_none(self._ops, self._parent) if name.startswith(self._prefix)]
 
     async def without_twins(self, names: list[str]) -> list[str]:
-        """Delete what a create left that arrived after the search for it; return the other `names`."""
+        """Delete duplicates from creates that were applied after the search for them. Returns the other `names`."""
         if not self._lost_an_answer:
             return names
         twins = [name for name in names if name.startswith(self._prefix) and name != self.name]
@@ -209,7 +210,7 @@ class ProtectedZnode:
         return [name for name in names if name not in twins]
 
     async def delete(self) -> bool:
-        """Delete it, by a name that never comes again. Returns False if it certainly was gone before."""
+        """Delete the znode, whose name is never reused. Returns False if it was certainly gone already."""
         was_there = await self._delete(self.name) if self.name else False
         if self._lost_an_answer:
             for name in await retry(self._search):
@@ -224,7 +225,7 @@ class ProtectedZnode:
             tries += 1
             if self.leaves_mark and name == self.name and tries == 1:
                 mark = mark_of(path)
-                with suppress(NoAuthError, QuotaExceededError):  # The mark only saves others some work.
+                with suppress(NoAuthError, QuotaExceededError):  # The marker is only an optimisation.
                     await self._ops.transaction().create(mark, acl=self._acl).delete(mark).delete(path).commit()
                     return
             await self._ops.delete(path)
@@ -237,10 +238,10 @@ class ProtectedZnode:
 
 
 class Lookout:
-    """A one-shot watch that calls `wake`. It is `closed` once it has fired, and has to be set again then.
+    """A one-shot watch that calls `wake`. Once it has fired it is `closed`, and a new one has to be set.
 
     Attributes:
-        heard: the type of the event that fired it.
+        event_type: the type of the event that fired it.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:

@@ -1,7 +1,7 @@
-"""A queue whose items stay on the server until a consumer has finished them.
+"""The queue recipe: items stay on the server until a consumer has finished them.
 
-`queue_layout` says what it stores, and `queue_search` how a consumer gets an item. Here it is held, and finished or
-returned.
+`queue_layout` defines the znodes, and `queue_search` finds and claims an item. This module holds the claimed item, and
+then finishes or returns it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _ERROR_CHARS_MAX: Final = 2000
 _WATCH_CLAIM_AFTER_S: Final = 0.5
 _UNSEEN_MAX: Final = 100
 _SHORT_NAMES_MAX: Final = 500
-"""A queue of up to so many names is listed anew for each item that returns. In a longer one that would be quadratic."""
+"""Up to this many names, the queue is listed again for each returned item. In a long queue that is quadratic."""
 
 _log = logging.getLogger("zkstore.client.queue")
 
@@ -65,7 +65,7 @@ class DeadItem(_IdAndData):
             print(dead.id, dead.data, dead.error)
 
     Attributes:
-        error: why its last try failed, as `ValueError: not a number`. It is no part of the tuple, which programs unpack
+        error: why its last try failed, such as `ValueError: not a number`. It is not part of the tuple, which unpacks
             as id and data. It is empty if a consumer of release 0.3.0 moved the item.
     """
 
@@ -81,17 +81,17 @@ class DeadItem(_IdAndData):
 
 
 class QueueItem(Held):
-    """An item while you work on it. You hold it as you hold a lock, and it has all that `Held` has.
+    """A queue item while you work on it. You hold it like a lock, and it has all members of `Held`.
 
         async with queue.take() as item:
             item.transaction().create(f"/results/{item.id}", resize(item.data))
 
-    Writes of `transaction()` that you do not commit yourself are committed in one transaction with the finish.
+    Writes of `transaction()` that you do not commit yourself are committed in the transaction that finishes the item.
 
     Attributes:
-        id: its name in the queue, the same in each try.
-        data: what was put.
-        tries: how often it has been taken, this time included.
+        id: its name in the queue, which is the same in each try.
+        data: the data that was put.
+        tries: how often it has been taken, including this time.
     """
 
     def __init__(self, term: Term, path: str, znode: str, fence: int, found: FreeItem) -> None:
@@ -104,14 +104,14 @@ class QueueItem(Held):
         self._requeue_ms: float | None = None
 
     def requeue(self, *, delay_ms: float | None = None) -> None:
-        """Return the item when the block ends, however it ends, without using a try.
+        """Return the item to the queue when the block ends, however it ends, without using up a try.
 
             async with queue.take() as item:
                 if not database.is_up:
                     item.requeue(delay_ms=5000)
 
-        Other items go first for `delay_ms`, by default the queue's `retry_delay_ms`. Writes of `transaction()` that you
-        have not committed are dropped.
+        The item is delayed for `delay_ms`, which defaults to the queue's `retry_delay_ms`. Uncommitted writes of
+        `transaction()` are dropped.
         """
         if delay_ms is not None:
             _check_delay("delay_ms", delay_ms)
@@ -120,7 +120,7 @@ class QueueItem(Held):
         self._is_requeued, self._requeue_ms = True, delay_ms
 
     def _fail(self, error: BaseException) -> None:
-        """Note what ended the body. Any thread may call it."""
+        """Record the exception that ended the body. It is thread-safe."""
         if self._failure is None:
             self._failure = error
 
@@ -136,16 +136,16 @@ _CONSUMERS_MAX: Final = 1000
 
 
 class Queue(QueueSite):
-    """Items of work, first in, first out. `Client.queue` makes it.
+    """A first-in, first-out work queue. `Client.queue` creates it.
 
         queue = client.queue("/jobs", tries_max=3)
         await queue.put(b"resize 7.png")
         async with queue.take() as item:
             await work(item.data)
 
-    If a body raises, other items go first for `retry_delay_ms`. The delay doubles with each try, up to
-    `retry_delay_ms_max`. An item that was taken `tries_max` times and never finished goes to the dead items; None sets
-    no limit. Each consumer applies its own limits. `acl` is for all znodes that the queue creates.
+    If a body raises, its item is delayed for `retry_delay_ms` while others go first. The delay doubles with each try,
+    up to `retry_delay_ms_max`. An item that was taken `tries_max` times without being finished moves to the dead items;
+    None sets no limit. Each consumer applies its own limits. `acl` applies to all znodes that the queue creates.
     """
 
     def __init__(
@@ -172,12 +172,12 @@ class Queue(QueueSite):
         return min(self.retry_delay_ms * 2.0 ** min(tries - 1, 64), self.retry_delay_ms_max)
 
     async def put(self, data: bytes) -> None:
-        """Add an item at the end, exactly once.
+        """Append an item, exactly once.
 
             await client.queue("/jobs").put(b"resize 7.png")
 
-        A lost connection does no harm. If the session ends before the answer comes, it raises ConnectionLossError.
-        Then, or if you cancel the call, the item was added once or not at all.
+        A lost connection is handled safely. If the session ends before the reply arrives, ConnectionLossError is
+        raised, and the item was added once or not at all. The same holds if you cancel the call.
         """
         data = arguments.data_of(data) or b""
         if len(data) > _DATA_BYTES_MAX:
@@ -210,7 +210,7 @@ class Queue(QueueSite):
 
         The item returns to its place if the body is cancelled or its process dies, and after a delay if the body
         raises. If you lose the claim, the body is cancelled and the block raises LockLostError. Entering raises
-        TimeoutError after `timeout_ms`; 0 waits for no put and for no delay.
+        TimeoutError after `timeout_ms`; with 0 it only takes an item that is free now.
         """
         return self._take(seconds_of(timeout_ms))
 
@@ -242,7 +242,7 @@ class Queue(QueueSite):
         consumers.move_to_end(self.path)
         if len(consumers) > _CONSUMERS_MAX:
             consumers.popitem(last=False)
-        # One look needs an answer, and without a server it ends when a session would.
+        # A single try still needs a reply. Without a server, it gives up after the session timeout.
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
             async with consumer.turn if limit_s else nullcontext():
                 while True:
@@ -261,7 +261,7 @@ class Queue(QueueSite):
         raise self._timeout(f"got no item from {self.path}", limit_s)
 
     async def size(self) -> int:
-        """How many items wait, are delayed, or are being worked on.
+        """Return how many items are waiting, delayed or being worked on.
 
         backlog = await client.queue("/jobs").size()
         """
@@ -273,7 +273,7 @@ class Queue(QueueSite):
         return await in_any_term(self._client, read)
 
     async def dead(self) -> list[DeadItem]:
-        """The items that have used up their tries, the oldest first, each with its last error.
+        """Return the items that have used up their tries, oldest first, each with its last error.
 
             dead = await client.queue("/jobs").dead()
 
@@ -282,7 +282,8 @@ class Queue(QueueSite):
 
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
-            errors = set(await children_or_none(ops, folders.errors))  # first, so that each one's item is listed
+            # Read these first, so that the item of each error is in the next listing.
+            errors = set(await children_or_none(ops, folders.errors))
             names, found = oldest_first(await children_or_none(ops, folders.dead), DEAD_ITEM), []
             for name in names:
                 with suppress(NoNodeError):
@@ -290,7 +291,8 @@ class Queue(QueueSite):
                     error = await read_error(ops, name, stat.czxid) if name in errors else ""
                     found.append(DeadItem(name, data or b"", error))
             with suppress(NoAuthError):
-                for name in oldest_first(errors - names.keys(), DEAD_ITEM):  # Somebody has deleted only the item.
+                # Somebody has deleted the item, but not its error.
+                for name in oldest_first(errors - names.keys(), DEAD_ITEM):
                     await delete_if_there(ops, child_of(folders.errors, name))
             return found
 
@@ -302,7 +304,7 @@ class Queue(QueueSite):
         return await in_any_term(self._client, read)
 
     async def put_back(self, dead: DeadItem) -> None:
-        """Move a dead item to the end of the queue, with a new id and all its tries.
+        """Move a dead item to the end of the queue, with a new id and a fresh count of tries.
 
             for dead in await queue.dead():
                 await queue.put_back(dead)
@@ -342,7 +344,7 @@ def _text_of(failure: BaseException | None) -> str:
 
 
 class _Taking:
-    """One `take` within one session: the search, and the finish or the return."""
+    """One `take` within one session: it searches for an item, and later finishes or returns it."""
 
     def __init__(self, queue: Queue, term: Term, consumer: Consumer) -> None:
         self.term = term
@@ -398,7 +400,7 @@ class _Taking:
                 raise
             item._lose(f"{error.path} was deleted or changed")
             return
-        # After a lost answer the claim may also be gone because somebody deleted it.
+        # After a lost reply, the claim may also be gone because somebody else deleted it.
         if ticket.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
             item._unanswered_commits -= 1
             item._lose_with_znode()
@@ -444,7 +446,7 @@ class _Taking:
             await delete_if_there(self._ops, child_of(self._folders.claims, found.claim))
 
     async def _return(self, found: FreeItem, delay_ms: float, *, is_try: bool) -> None:
-        """End the claim, unless it is lost."""
+        """End the claim and return the item to the queue, unless the claim is lost already."""
         folders, acl, cursor = self._folders, self._queue._acl, self._search.cursor
         transaction = self._ops.transaction().delete(child_of(folders.claims, found.claim))
         delay = child_of(folders.delays, delay_name(found, now_ms(), delay_ms))
@@ -452,7 +454,8 @@ class _Taking:
             transaction.create(delay, acl=acl)
         if not is_try:
             path, unseen = child_of(folders.items, found.name), f"unseen-{found.stat.version + 1}"
-            if len(found.unseen) >= _UNSEEN_MAX:  # Or an item that is requeued for days would outgrow a transaction.
+            # Merge the markers, or an item that is requeued for days would outgrow a transaction.
+            if len(found.unseen) >= _UNSEEN_MAX:
                 unseen += f".{found.unseen_count + 1}"
                 for name in found.unseen:
                     transaction.delete(child_of(path, name))

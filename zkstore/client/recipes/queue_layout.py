@@ -1,17 +1,17 @@
-"""What a queue stores below its path. Nothing here does I/O.
+"""The znodes that a queue stores below its path. This module does no I/O.
 
     items/item-0000000007               an item; its version counts how often it was claimed
-    items/item-0000000007/unseen-1      claim 1 is no try: no body saw the item, or the body requeued it
-    claims/item-0000000007.2            ephemeral: the consumer that claimed it the second time is at work
-    delays/item-0000000007.2.<at>.<ms>  claim 2 ended at that time, and the item is not to be taken for so long
+    items/item-0000000007/unseen-1      claim 1 does not count as a try: no body saw the item, or it was requeued
+    claims/item-0000000007.2            ephemeral: the consumer that made claim 2 is working on the item
+    delays/item-0000000007.2.<at>.<ms>  claim 2 ended at time <at>, and the item is delayed for <ms>
     dead/item-0000000007                an item that has used up its tries
     errors/item-0000000007              why its last try failed
     waiting                             its data is the `Cursor`
-    waiting/waiter-0000000012           ephemeral: a consumer that waits in line
+    waiting/waiter-0000000012           ephemeral: a waiting consumer
 
-One transaction raises an item's version and creates the claim for that version. So a claim's name never comes again,
-and an item is free once the claim for its version is gone. That alone keeps two consumers from one item. The cursor and
-the line only save requests. Release 0.3.0 knows only `items`, `claims` and `dead`, and can share a queue.
+One transaction increments an item's version and creates the claim for that version. So a claim's name is never reused,
+and an item is free once the claim for its version is gone. That alone keeps two consumers from taking one item. The
+cursor and the waiters only save requests. Release 0.3.0 knows only `items`, `claims` and `dead`, and can share a queue.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
 DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")
 
 CURSOR_MS = 2000
-"""For so long a cursor is trusted. It does not show the item of a consumer that has died since the listing."""
+"""How long a cursor is trusted. It misses the item of any consumer that has died since the listing."""
 
 _MS_PER_NAME: Final = 0.2  # Long queues are listed less often, so that listing takes a small share of the time.
 _RANGES_MAX: Final = 200
@@ -55,7 +55,7 @@ class Folders(NamedTuple):
 
 
 class FreeItem(NamedTuple):
-    """A free item as it was read, with the names of its children."""
+    """A free item as it was read. `unseen` has the names of its children."""
 
     name: str
     data: bytes
@@ -64,7 +64,7 @@ class FreeItem(NamedTuple):
 
     @property
     def unseen_count(self) -> int:
-        """How many of its claims were no tries. A child `unseen-V.N` stands for N of them."""
+        """How many of its claims do not count as tries. A child `unseen-V.N` stands for N of them."""
         return sum(int(match["count"]) if (match := _UNSEEN_SUM.fullmatch(name)) else 1 for name in self.unseen)
 
     @property
@@ -78,22 +78,22 @@ class FreeItem(NamedTuple):
 
 
 def item_name(number: int) -> str:
-    """The name that a server gives to the item with this sequence number."""
+    """Return the name that a server gives to the item with this sequence number."""
     return f"item-{number:010d}"
 
 
 def time_left_ms(since_ms: int, length_ms: int, now_ms: int) -> int:
-    """What is left of a time that began by another machine's clock. A wrong clock can at most double it."""
+    """Return what is left of a period that began by another machine's clock. Clock skew can at most double it."""
     return since_ms + length_ms - now_ms if abs(now_ms - since_ms) < length_ms else 0
 
 
 def delay_name(found: FreeItem, now_ms: int, delay_ms: float) -> str:
-    """The name of the znode that keeps an item back after its next claim."""
+    """Return the name of the znode that delays an item after its next claim."""
     return f"{found.claim}.{now_ms}.{math.ceil(delay_ms)}"
 
 
 def read_delays(names: Iterable[str], now_ms: int) -> tuple[dict[str, int], list[str]]:
-    """The milliseconds that are left for each delayed item, and the names of the delays that are over."""
+    """Return the remaining milliseconds of each delayed item, and the names of the expired delays."""
     left: dict[str, int] = {}
     over = []
     for match in filter(None, map(_DELAY.fullmatch, names)):
@@ -106,14 +106,14 @@ def read_delays(names: Iterable[str], now_ms: int) -> tuple[dict[str, int], list
 
 @dataclass
 class Cursor:
-    """Where the free items are: one consumer's listing, without what was claimed since. Each claim stores it.
+    """A shared index of the free items: one consumer's listing, minus what was claimed since. Each claim stores it.
 
     Attributes:
-        free: the first and the last number of each run of free items, the oldest first.
-        next: the number of the next item to be put after those; None if more are free than `free` tells.
+        free: the first and the last sequence number of each run of free items, oldest first.
+        next: the sequence number of the next item to be put; None if more items are free than `free` lists.
         size: how many names the listing had.
-        claims_zxid: the last change of the claims that the listing showed.
-        waiter: the first in line, if that one stored it.
+        claims_zxid: the pzxid of `claims` at the time of the listing.
+        waiter: the name of the first waiter, if that one stored the cursor.
     """
 
     free: list[list[int]]
@@ -128,7 +128,7 @@ class Cursor:
     def of(
         cls, names: list[str], stat: Stat, claimed: set[str], claims_zxid: int, delays: dict[str, int], now_ms: int
     ) -> Cursor:
-        """From the children and the Stat of `items`, the names of the claimed items, and what `read_delays` gave."""
+        """Build a cursor from the children and Stat of `items`, the claimed items, and the result of `read_delays`."""
         numbers = oldest_first(names, ITEM)
         free: list[list[int]] = []
         for name, number in numbers.items():
@@ -146,7 +146,7 @@ class Cursor:
 
     @classmethod
     def decode(cls, data: bytes | None) -> Cursor | None:
-        """None unless the data is a cursor."""
+        """Parse a cursor. Returns None if the data is not a valid one."""
         try:
             cursor = cls(**json.loads(data or b""))
             numbers = [number for first, last in cursor.free for number in (first, last)]
@@ -159,16 +159,16 @@ class Cursor:
         return json.dumps(asdict(self), separators=(",", ":")).encode()
 
     def left_ms(self, now_ms: int) -> int:
-        """For how long it may still be trusted."""
+        """Return how much longer the cursor may be trusted."""
         return time_left_ms(self.since_ms, self.length_ms, now_ms)
 
     @property
     def first(self) -> int | None:
-        """The number of the item to try first. It may not be put yet."""
+        """The sequence number of the item to try first, which may not have been put yet."""
         return self.free[0][0] if self.free else self.next
 
     def advance(self) -> None:
-        """Pass the first item."""
+        """Skip the first item."""
         if not self.free:
             self.next = None if self.next is None else wrap32(self.next + 1)
         elif self.free[0][0] < self.free[0][1]:

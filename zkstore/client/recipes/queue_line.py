@@ -1,6 +1,7 @@
-"""The line in which a queue's consumers wait, so that only the first one looks for items.
+"""Orders a queue's waiting consumers, so that only the first one looks for items.
 
-Unlike a lock's line it guards nothing. So it costs fewer requests, and a waiter may remove those ahead that are stuck.
+Unlike a lock's wait queue, this order is not needed for safety. So it can use fewer requests, and a waiter may remove
+stuck waiters ahead of it.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ _WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")
 
 
 class Waiter:
-    """One place in the line at `parent`. Its name has no GUID, so that the next one can tell it without a listing.
+    """One waiting consumer below `parent`. Its name has no GUID, so its successor can derive it without a listing.
 
     Attributes:
-        name: of its znode; empty while it is not in line.
+        name: the name of its znode; empty while it is not waiting.
     """
 
     def __init__(self, ops: Operations, parent: str, mark: bytes, acl: tuple[Acl, ...]) -> None:
@@ -45,7 +46,7 @@ class Waiter:
         return child_of(self._parent, self.name)
 
     async def join(self, make_parent: Callable[[], Awaitable[None]]) -> str:
-        """Stand at the end of the line. Returns the name of the one who came last before, and may be gone."""
+        """Join as the last waiter. Returns the name of the predecessor, which may be gone already."""
 
         async def attempt() -> None:
             await self._search()
@@ -65,10 +66,10 @@ class Waiter:
         return f"{_PREFIX}{int(self.name.removeprefix(_PREFIX)) - 1:010d}"
 
     async def _search(self) -> None:
-        """Find out what became of a create that got no answer."""
+        """Find out whether a create whose reply was lost has been applied."""
         if not self._is_in_doubt:
             return
-        await self._ops.sync()  # This server may lag behind the one that took the create.
+        await self._ops.sync()  # This server may lag behind the one that received the create.
         for name in reversed(await self._line()):
             with suppress(NoNodeError):
                 if (await self._ops.get(child_of(self._parent, name)))[0] == self._mark:
@@ -80,17 +81,17 @@ class Waiter:
         return list(oldest_first(await children_or_none(self._ops, self._parent), _WAITER))
 
     async def ahead(self) -> list[str] | None:
-        """The names of those ahead, the first one first. None if this waiter was removed."""
+        """Return the names of the waiters ahead, in order, or None if this waiter was removed."""
         line = await self._line()
         return list(takewhile(self.name.__ne__, line)) if self.name in line else None
 
     async def overtake(self) -> None:
-        """Remove all who are ahead. Each that lives sees the one before it go, and lines up again."""
+        """Remove all waiters ahead. Each one that is still alive sees its predecessor go, and joins again."""
         for name in reversed(await self.ahead() or []):
             await delete_if_there(self._ops, child_of(self._parent, name))
 
     async def leave(self) -> None:
-        """Delete its znode, if it has one."""
+        """Delete this waiter's znode, if it has one."""
         await retry(self._search)
         if self.name:
             await delete_if_there(self._ops, self.path)

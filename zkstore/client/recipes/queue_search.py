@@ -1,8 +1,8 @@
-"""How a consumer finds the oldest free item of a queue and claims it. `queue_layout` names the znodes.
+"""Finds the oldest free item of a queue and claims it. `queue_layout` describes the znodes.
 
-A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was quicker, it
-waits in line, where only the first one tries. So an item costs a few requests, however many consumers and items there
-are. A consumer that finds the cursor out of date lists the queue, and its claim stores the new cursor for all.
+A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was faster, it
+joins the waiters, of which only the first one tries. So an item costs a few requests, however many consumers and items
+there are. A consumer that finds the cursor stale lists the queue, and its claim stores the new cursor for all.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ if TYPE_CHECKING:
     from zkstore.client.operations import Operations
 
 STUCK_S = 1.0
-"""A line counts as stuck if it leaves the oldest free item alone for so long. Its first one may have been killed."""
+"""The waiters count as stuck if the oldest free item stays unclaimed this long. The first one may have been killed."""
 CHECK_IDLE_S = 4.0
 CHECK_BUSY_S = 0.5
-"""About so often one waiter of the whole line checks for that."""
+"""Roughly how often any one of the waiters checks whether those ahead are stuck."""
 
 _MISSES_MAX: Final = 16
 _NAMES_PER_READ: Final = 50
-"""So many names in a listing cost about as much as one request."""
+"""Listing this many names costs about as much as one request."""
 _DELETES_AT_ONCE: Final = 1000
 _NO_ERROR: Final = "no error was reported: its last consumer died, lost its claim, or allows more tries"
 
@@ -51,12 +51,12 @@ _log = logging.getLogger("zkstore.client.queue")
 
 
 def now_ms() -> int:
-    """The time that cursors and delays are stored with."""
+    """Return the wall-clock time that is stored in cursors and delays."""
     return time.time_ns() // 1_000_000
 
 
 class QueueSite(Site):
-    """What a search needs of its `Queue`."""
+    """The part of `Queue` that a search needs."""
 
     def __init__(self, client: RecipeClient, path: str, tries_max: int | None, acl: tuple[Acl, ...]) -> None:
         super().__init__(client, path, acl)
@@ -74,13 +74,13 @@ class QueueSite(Site):
 
 
 class Consumer:
-    """What one client has learnt of a queue by its last take, for all its Queue objects.
+    """What one client has learnt about a queue from its last take. All its Queue objects for that path share this.
 
     Attributes:
-        turn: only one task of the client waits at the server.
-        had_company: others stood in line, too.
-        was_idle: it had to wait for its item to come.
-        line_length: how many stood in line.
+        turn: ensures that only one task of the client waits at the server.
+        had_company: whether other consumers were waiting, too.
+        was_idle: whether it had to wait for its item to be put.
+        line_length: how many consumers were waiting.
     """
 
     def __init__(self) -> None:
@@ -93,8 +93,8 @@ class Search:
     """One search for an item, within one session.
 
     Attributes:
-        found: the item, from the moment at which a claim on it may exist.
-        cursor: as that claim stores it.
+        found: the item, as soon as a claim on it may exist.
+        cursor: the cursor that this claim stores.
     """
 
     def __init__(self, queue: QueueSite, ops: Operations, consumer: Consumer) -> None:
@@ -104,21 +104,23 @@ class Search:
         self._folders = queue._folders
         self._ops = ops
         self._consumer = consumer
-        self._mark = uuid.uuid4().hex.encode()  # Tasks share a session, so the owner does not tell whose a znode is.
+        # Identifies our znodes. The session id cannot, since tasks share a session.
+        self._mark = uuid.uuid4().hex.encode()
         self._waiter = Waiter(ops, self._folders.waiting, self._mark, queue._acl)
         self._vigil = Vigil(ops)
         self._is_first = False
         self._look_at_s = math.inf
-        self._awaited = ""  # the path of the item that is watched for
+        self._awaited = ""  # the path of the future item that is being watched
         self._sends = 0
 
     async def run(self, *, waits: bool) -> int | None:
-        """Claim an item, and return the claim's fence. Unless it `waits`, it returns None if no item is free."""
+        """Claim an item, and return the claim's fence. Without `waits`, return None if no item is free."""
         consumer, now_s = self._consumer, anyio.current_time()
-        if waits:  # Neither the line nor an old cursor may keep it from a free item until its time is over.
+        # Look directly at half the timeout, so that neither other waiters nor a stale cursor hide a free item.
+        if waits:
             self._look_at_s = (now_s + anyio.current_effective_deadline()) / 2
         was_idle, had_company = consumer.was_idle, consumer.had_company
-        consumer.was_idle = consumer.had_company = False  # So it stays if no item comes.
+        consumer.was_idle = consumer.had_company = False  # These values remain if no item comes.
         if not ((was_idle or had_company) if waits else (had_company and not was_idle)):
             cursor = (await self._read_cursor())[0]
             found = await (self._first_free(cursor) if cursor and waits else self._peek(cursor, syncs=not waits))
@@ -136,14 +138,14 @@ class Search:
         return fence
 
     async def end(self) -> None:
-        """Leave the line, and remove the watches."""
+        """Leave the waiters, and remove the watches."""
         await self._waiter.leave()
         await self._vigil.end()
 
-    # --- in line ----------------------------------------------------------------------------------
+    # --- waiting ----------------------------------------------------------------------------------
 
     async def _wait_in_line(self, *, waits: bool, is_idle: bool, expects_company: bool) -> tuple[bool, int | None]:
-        """Wait to be the first, unless a look of its own decides before. Says if others wait, and gives any fence."""
+        """Wait to become the first waiter, or for a direct look to decide. Returns (others wait, any fence)."""
         consumer, waiter, waiting = self._consumer, self._waiter, self._folders.waiting
         join = partial(waiter.join, partial(self._queue._ensure, self._ops, waiting))
         before, had_company = await join(), False
@@ -173,14 +175,14 @@ class Search:
         return min(STUCK_S + random.uniform(0, spread_s), self._look_at_s - anyio.current_time())
 
     async def _wait_behind(self, path: str, patience_s: float) -> bool:
-        """False if the waiter at `path` has not moved in that time."""
+        """Wait for the watch on the waiter at `path`. Returns False if it has not fired within `patience_s`."""
         with anyio.move_on_after(patience_s):
             while self._vigil.watches(path):
                 await self._vigil.wait()
         return not self._vigil.watches(path)
 
     async def _check_line(self, path: str, *, syncs: bool) -> bool:
-        """Overtake those ahead if they are stuck. False if no item is free."""
+        """Remove the waiters ahead if they are stuck. Returns False if no item is free."""
         if not syncs and not await self._queue._count(self._ops):
             return False
         found = await self._peek((await self._read_cursor())[0], syncs=syncs)
@@ -192,13 +194,13 @@ class Search:
         return found is not None
 
     async def _wait_for_item(self) -> tuple[bool, int]:
-        """As the first in line: claim the next free item. Says if it had to wait, and gives the fence."""
+        """Claim the next free item as the first waiter. Returns whether it had to wait, and the fence."""
         vigil, folders, cursor = self._vigil, self._folders, self.cursor
         has_waited = False
         while True:
             if cursor is None or cursor.first is None:
                 cursor = await self._list(is_watching=True)
-                if not cursor.size:  # Nothing can come back, so only a put matters, and the cursor stays right.
+                if not cursor.size:  # The queue is empty, so only a put can free an item, and the cursor stays valid.
                     while vigil.watches(folders.items, WatchKind.CHILDREN):
                         await vigil.wait()
                     has_waited, cursor.since_ms = True, now_ms()
@@ -224,7 +226,7 @@ class Search:
         return not self._vigil.watches(self._folders.waiting)
 
     async def _wait_for_put(self, path: str, cursor: Cursor) -> bool:
-        """Wait for the item at `path`. False if the cursor is out of date first."""
+        """Wait for the item at `path` to be put. Returns False if the cursor becomes stale first."""
         vigil = self._vigil
         if self._awaited not in ("", path):
             await vigil.drop(self._awaited)
@@ -242,7 +244,7 @@ class Search:
         return child_of(self._folders.items, name)
 
     async def _read_cursor(self, *, is_watching: bool = False) -> tuple[Cursor | None, Stat | None, str]:
-        """The cursor unless it is out of date, the Stat of its znode, and the waiter that stored it."""
+        """Return the cursor (None if stale), the Stat of its znode, and the waiter that stored it."""
         path, read = self._folders.waiting, None
         if is_watching:
             while (read := await self._vigil.get(path)) is None:
@@ -256,7 +258,7 @@ class Search:
         return cursor if cursor.left_ms(now_ms()) else None, stat, cursor.waiter
 
     async def _race(self, cursor: Cursor | None) -> int | None:
-        """Try one free item after the other. None if there is none."""
+        """Try to claim one free item after another. Returns the fence, or None if no item is free."""
         while (found := await self._peek(cursor, syncs=True)) is not None:
             if (fence := await self._claim(found)) is not None:
                 return fence
@@ -264,7 +266,7 @@ class Search:
         return None
 
     async def _peek(self, cursor: Cursor | None, *, syncs: bool) -> FreeItem | None:
-        """The oldest free item. Only a listing can say that there is none."""
+        """Return the oldest free item. Only a fresh listing can show that there is none."""
         if cursor is not None and (found := await self._first_free(cursor)) is not None:
             return found
         if syncs:
@@ -275,7 +277,7 @@ class Search:
         return None
 
     async def _list(self, *, is_watching: bool = False) -> Cursor:
-        """A new cursor. Delays are read after claims, because one transaction ends a claim and begins its delay."""
+        """List the queue into a new cursor. Delays are read after claims, since one txn ends a claim and delays it."""
         ops, folders = self._ops, self._folders
         if is_watching:
             while (items := await self._vigil.children_and_stat(folders.items)) is None:
@@ -296,18 +298,18 @@ class Search:
             return None
 
     async def _read_delays(self) -> dict[str, int]:
-        """What is left of each delay. Those that are over are deleted."""
+        """Return the remaining time of each delay, and delete the expired ones."""
         delays, over = read_delays(await children_or_none(self._ops, self._folders.delays), now_ms())
         for part in in_parts((child_of(self._folders.delays, name) for name in over), len, _DELETES_AT_ONCE):
             transaction = self._ops.transaction()
             for path in part:
                 transaction.delete(path)
-            with suppress(NoNodeError):  # Another consumer does the same, and the next listing shows what is left.
+            with suppress(NoNodeError):  # Another consumer is deleting them too. The next listing shows what is left.
                 await retry(transaction.commit)
         return delays
 
     async def _first_free(self, cursor: Cursor) -> FreeItem | None:
-        """Move the cursor past its first item that is free, and return that. Items without tries left are buried."""
+        """Advance the cursor past its first free item, and return that. Items without tries left move to `dead`."""
         self.cursor, misses = cursor, 0
         while (number := cursor.first) is not None:
             name = item_name(number)
@@ -331,14 +333,14 @@ class Search:
         return None
 
     async def _if_free(self, found: FreeItem, cursor: Cursor) -> FreeItem | None:
-        """The item with its children, unless it is claimed or delayed."""
+        """Return the item with its children, or None if it is claimed or delayed."""
         if not found.stat.version:
             return found
         if await retry(partial(self._ops.exists, child_of(self._folders.claims, f"{found.name}.{found.stat.version}"))):
             return None
         if found.stat.mzxid > cursor.claims_zxid and found.name in await self._read_delays():
             return None  # It was claimed and has failed since the listing.
-        # The last claim may have left a child since the item was read.
+        # The last claim may have added a child since the item was read.
         return found._replace(unseen=await children_or_none(self._ops, self._item_path(found.name)))
 
     # --- writing ----------------------------------------------------------------------------------
@@ -355,7 +357,7 @@ class Search:
         return fence
 
     async def send_claim(self) -> int | None:
-        """Claim `found` and leave the line. None if another consumer was quicker. It is safe to call twice."""
+        """Claim `found` and leave the waiters. Returns None if another consumer was faster. It is idempotent."""
         found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._folders
         assert found is not None
         assert cursor is not None
@@ -368,10 +370,10 @@ class Search:
         try:
             stat, *_ = await self.commit(transaction, {claim: folders.claims, folders.waiting: folders.waiting})
         except (NoNodeError, BadVersionError, NodeExistsError) as error:
-            if waiter.name and error.path == waiter.path:  # It was overtaken.
+            if waiter.name and error.path == waiter.path:  # Another consumer has removed our waiter znode.
                 waiter.name = ""
                 return await self.send_claim()
-            if self._sends > 1:  # An answer may have been lost.
+            if self._sends > 1:  # An earlier send may have succeeded, with its reply lost.
                 with suppress(NoNodeError):
                     mark, stat = await retry(partial(self._ops.get, claim))
                     if mark == self._mark:
@@ -383,7 +385,7 @@ class Search:
         return stat.mzxid
 
     async def commit(self, transaction: Transaction, folders: Mapping[str, str]) -> list[str | Stat | None]:
-        """Commit what is safe to send twice. `folders` says what to create if a write at some path finds no znode."""
+        """Commit a transaction that is safe to resend. If a path in `folders` gets NoNode, create its value first."""
 
         async def send() -> list[str | Stat | None]:
             self._sends += 1
@@ -406,7 +408,7 @@ class Search:
         return transaction.delete(path, version=version)
 
     async def bury(self, found: FreeItem, version: int, error_text: str) -> None:
-        """Move an item to the dead ones."""
+        """Move an item to the dead items."""
         queue, folders, name = self._queue, self._folders, found.name
         while True:
             dead, note = child_of(folders.dead, name), child_of(folders.errors, name)
@@ -416,13 +418,13 @@ class Search:
             try:
                 await self.commit(transaction, {dead: folders.dead, note: folders.errors})
             except NodeExistsError as refusal:
-                if refusal.path == note:  # It has outlived its item.
+                if refusal.path == note:  # The error znode is left over from an earlier item.
                     await delete_if_there(self._ops, note)
-                else:  # Numbers begin anew if `items` is deleted.
+                else:  # Sequence numbers restart if `items` is deleted.
                     name = f"{found.name}-{random.getrandbits(31):010d}"
                 continue
             except (NoNodeError, BadVersionError):
-                if self._sends == 1:  # Another consumer was quicker.
+                if self._sends == 1:  # Another consumer was faster.
                     return
             tries = version - found.unseen_count
             _log.warning("%s of the queue %s is dead after try %d: %s", name, queue.path, tries, error_text)

@@ -1,10 +1,10 @@
-"""An ephemeral znode that is there again after a lost session or a deletion, and is never there twice.
+"""The registration recipe: an ephemeral znode that is recreated when it is lost, and never exists twice.
 
-A task of the client's compares the znode with what is wanted, and mends it. The user's task only states wishes and
-waits, so no cancellation can interrupt a request half-way.
+A background task of the client reconciles the znode with the desired state. The user's task only sets that state and
+waits, so no cancellation can interrupt a request.
 
-The task never deletes a znode of another session, not even of its own former one: between the look and the delete, that
-session could end and another process take the name. It waits instead, and the client closes the former session.
+The task never deletes a znode of another session, not even of its own former one: between the read and the delete, that
+session could end and another process take the name. The task waits instead, and the client closes the former session.
 """
 
 from __future__ import annotations
@@ -48,20 +48,21 @@ from zkstore.model.stat import Stat
 if TYPE_CHECKING:
     from zkstore.client.term import Term
 
-_DATA_BYTES_MAX: Final = 1_000_000  # By default a server hangs up on a longer request.
+_DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
 _DATA_BYTES_SAFE: Final = 1024
-_WRITES_MAX: Final = 5  # of the same longer data in a row, before the task concludes that the server's limit is lower
+# After this many lost connections in a row with the same large data, assume that the server's limit is lower.
+_WRITES_MAX: Final = 5
 _LEAVE_S_MAX: Final = 2.0
 _AFTER_REFUSAL_S: Final = 1.0
 
 _log = logging.getLogger("zkstore.client.registration")
 
 _creating: weakref.WeakValueDictionary[tuple[Term, str], anyio.Lock] = weakref.WeakValueDictionary()
-"""A session has one create under way for each path, so that a search can tell whose znode it has found."""
+"""Allows each session only one create in flight per path, so that a search knows whose znode it has found."""
 
 
 class _Attempt(NamedTuple):
-    """A create that has no answer yet. Its znode would be younger than `after_zxid`."""
+    """A create that has no reply yet. Its znode would have a czxid above `after_zxid`."""
 
     session_id: int
     after_zxid: int
@@ -76,19 +77,20 @@ def _data_of(given: bytes) -> bytes:
 
 
 class Registration:
-    """An ephemeral znode that exists while you are in the block. `Client.register` and `Group.join` make it.
+    """An ephemeral znode that exists while you are in the block. `Client.register` and `Group.join` create it.
 
-    It is created again after a lost session or a deletion, once the former one is gone. If somebody changes its data,
-    yours is written again. With `sequential`, each new znode has a new number. Missing parents are created; with
-    `cleanup` as containers, which the server deletes, with any data in them, after their last child has gone.
+    It is recreated after a lost session or a deletion, once the former znode is gone. If somebody changes its data,
+    yours is written again. With `sequential`, each new znode has a new number. Missing parents are created. With
+    `cleanup` they are containers, which the server deletes, with any data in them, after their last child is gone.
 
-    Entering returns when the znode exists. While another session holds the name, entering waits, as it must after a
-    crash of your own process. After `timeout_ms` it raises NodeExistsError, or ConnectionLossError if no server has
-    answered; 0 tries once. Nothing interrupts your block later: it logs a name that was taken meanwhile or a refusal,
-    and keeps trying. Without `timeout_ms`, a client with `wait=False` does not wait for a server that is away.
+    Entering returns when the znode exists. It waits while another session holds the name, as happens after a crash of
+    your own process. After `timeout_ms` it raises NodeExistsError, or ConnectionLossError if no server has answered; 0
+    tries once. Nothing interrupts your block later: if the name is taken or a write is rejected, the registration logs
+    that and keeps trying. Without `timeout_ms`, a client with `wait=False` does not wait for an unreachable server.
 
     The protocol cannot make a write depend on a znode's owner. If somebody deletes your znode and another process takes
-    the name between this client's look and its write, that write hits the other's znode. A registration mends that.
+    the name between this client's read and its write, that write hits the other process's znode. If that process uses a
+    registration too, it repairs the znode.
 
     Example:
         async with client.register("/workers/w1", b"idle") as registration:
@@ -122,18 +124,18 @@ class Registration:
         self._timeout_ms = timeout_ms
         self._acl = tuple(acl)
         self._data = _data_of(data)
-        self._written: bytes | None = None  # the data that was last seen in place
-        self._owner = self._czxid = 0  # of the znode at `_path`, if it is this registration's; a czxid may be unknown
+        self._written: bytes | None = None  # the data that was last seen in the znode
+        self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
         self._attempt: _Attempt | None = None
-        self._term: Term | None = None  # in which the znode was last seen in place
+        self._term: Term | None = None  # the session in which the znode was last seen
         self._lookout: tuple[str, Lookout] | None = None
-        self._writes = 0  # that lost their connection since the data was last changed or seen in place
-        self._rival = 0  # the session that has the name
+        self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
+        self._rival = 0  # the other session that holds the name
         self._refusal: ZkStoreError | None = None
         self._failure: Exception | None = None
         self._is_used = self._is_entered = self._is_wanted = self._is_running = False
         self._is_due = True
-        self._is_missed = False  # The log has said that the znode is not there.
+        self._is_missed = False  # whether the znode has been logged as missing
         self._woken, self._moved = Bell(), Bell()
 
     def __repr__(self) -> str:
@@ -141,7 +143,7 @@ class Registration:
 
     @property
     def path(self) -> str:
-        """The path of the znode; for a sequential one, of the latest."""
+        """The path of the znode, or of the latest one if it is sequential."""
         return self._path
 
     @property
@@ -155,9 +157,9 @@ class Registration:
         return self._is_wanted and self._term is not None and not self._term.is_over
 
     async def update(self, data: bytes) -> None:
-        """Change the data, and wait until the znode has it or newer data, through lost sessions if need be.
+        """Change the data, and wait until the znode has it or newer data, across lost sessions if necessary.
 
-        If you cancel the call, the data is still written. If a server refuses it, the former data stays.
+        If you cancel the call, the data is still written. If a server rejects it, the previous data stays.
 
         Example:
             await registration.update(b"draining")
@@ -202,7 +204,7 @@ class Registration:
             if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:
                 self._miss("no server has answered yet")
             return
-        # One try needs an answer, and without a server it ends when a session would.
+        # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._timeout_ms or self._client.timeout_ms
         with anyio.move_on_after(limit_ms / 1000):
             await self._client.term()
@@ -255,12 +257,12 @@ class Registration:
         self._is_due = True
         self._woken.ring()
 
-    # --- the client's task --------------------------------------------------------------------------
+    # --- the background task ----------------------------------------------------------------------
 
     async def _run(self) -> None:
         try:
             while self._is_wanted:
-                term = await self._client.term()  # It raises once the client has ended for good.
+                term = await self._client.term()  # This raises once the client has ended.
                 undo = term.on_end(self._wake)
                 try:
                     with suppress(SessionLostError):
@@ -283,7 +285,7 @@ class Registration:
 
     async def _keep(self, term: Term) -> None:
         if self._owner:
-            await retry(term.client.sync)  # A server that lags would not show the former session's znode.
+            await retry(term.client.sync)  # A lagging server might not show the former session's znode.
         while self._is_wanted:
             self._is_due = False
             pause_s = math.inf
@@ -302,7 +304,7 @@ class Registration:
                     await self._woken.wait()
 
     async def _mend(self, term: Term) -> bool:
-        """Take one step towards what is wanted. True if there is nothing to do until something changes."""
+        """Take one step towards the desired state. Returns True if there is nothing to do until something changes."""
         await self._search(term)
         found = await self._look(term) if self._owner or not self._is_sequential else None
         data, rival, self._rival = self._data, self._rival, 0
@@ -341,7 +343,7 @@ class Registration:
 
     @contextmanager
     def _writing(self, data: bytes) -> Iterator[None]:
-        """To repeat a write that makes the server hang up would disturb all other work of the client for ever."""
+        """Stop retrying a write on which the server keeps closing the connection, as that disrupts the whole client."""
         try:
             yield
         except ConnectionLossError:
@@ -400,10 +402,10 @@ class Registration:
             self._attempt = None
 
     async def _search(self, term: Term) -> None:
-        """Find out what became of a create that got no answer, in this session or in a former one."""
+        """Find out whether a create whose reply was lost has been applied, in this session or a former one."""
         if (attempt := self._attempt) is None:
             return
-        await term.client.sync()  # This server may lag behind the one that took the create.
+        await term.client.sync()  # This server may lag behind the one that received the create.
         paths = [self._asked]
         if self._is_sequential:
             parent = parent_of(self._asked)
@@ -425,10 +427,10 @@ class Registration:
             await self._search(term)
             if self._owner != term.session_id:
                 return
-            # After a lost answer, a server that lags would show the deleted znode, while another has its name.
+            # After a lost reply, a lagging server could show our deleted znode while another process has the name.
             await term.client.sync()
             with suppress(NoNodeError):
-                with suppress(NoAuthError):  # Its own ACL may forbid the look.
+                with suppress(NoAuthError):  # Its own ACL may forbid reading it.
                     if not self._is_own((await term.client.get(self._path))[1]):
                         return
                 await term.client.delete(self._path)

@@ -1,6 +1,6 @@
-"""The numbers at the end of sequential names. They wrap around, so sorting the names does not give their order.
+"""Orders sequential znodes. Their numbers wrap around, so sorting the names is not enough.
 
-After 2147483647 a server goes on at -2147483648, or at 0 if it is an old one. A circle of 2^31 serves for both.
+After 2147483647 a server continues at -2147483648, or at 0 if it is an old one. Arithmetic modulo 2^31 handles both.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ _CIRCLE: Final = 1 << 31
 
 
 def steps(earlier: int, later: int) -> int:
-    """How many creations lead from one number to the other."""
+    """Return how many creates lead from one sequence number to the other."""
     return (later - earlier) % _CIRCLE
 
 
 def oldest_first(names: Iterable[str], pattern: re.Pattern[str]) -> dict[str, int]:
-    """The names that match `pattern`, each with its group `number`. They must be within 2^30 creations."""
+    """Map the names that match `pattern` to its group `number`, oldest first. They must be within 2^30 creates."""
     numbers = {match[0]: int(match["number"]) for match in map(pattern.fullmatch, names) if match}
     start = min(numbers.values(), default=0) - _CIRCLE // 2
     return dict(sorted(numbers.items(), key=lambda item: steps(start, item[1])))

@@ -1,7 +1,7 @@
-"""How an instance of a service is written into a znode, by zkstore and by other programs. Nothing here does I/O.
+"""The formats in which zkstore and other programs store a service instance in a znode. This module does no I/O.
 
-`READERS` has a row for each kind of entry, `_STATUSES` for each way to say that it takes no requests, and `FORMATS` for
-each kind that can be announced.
+`READERS` has a row for each kind of entry, `_STATUSES` for each way to mark an instance as unavailable, and `FORMATS`
+for each kind that can be announced.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ class Instance:
             print(instance.address, instance.metadata.get("zone"))
 
     Attributes:
-        endpoints: further addresses by name. Curator's `sslPort` is the endpoint `ssl`.
-        metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is no JSON object
-            stands under the key `payload`.
-        status: `ALIVE` if it takes requests. Curator's `enabled: false` reads as `STOPPED`, and Spring's status as it
-            is, such as `OUT_OF_SERVICE`.
+        endpoints: additional addresses by name. Curator's `sslPort` is the endpoint `ssl`.
+        metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is not a JSON object
+            is stored under the key `payload`.
+        status: `ALIVE` if it accepts requests. Curator's `enabled: false` is read as `STOPPED`, and Spring's status is
+            kept as it is, such as `OUT_OF_SERVICE`.
         name: the name of its znode.
         format: `serverset`, `curator` (also for Spring's), `nerve`, `druid`, `kafka` or `dubbo`.
     """
@@ -68,12 +68,12 @@ class Instance:
 
     @property
     def is_alive(self) -> bool:
-        """Whether it says that it takes requests."""
+        """Whether its status says that it accepts requests."""
         return self.status == "ALIVE"
 
 
 def endpoint_of(host: object, port: object, what: str) -> Endpoint:
-    """Raises ValueError, which names `what`, unless these are a host and a port."""
+    """Validate a host and a port, and return the endpoint. Raises a ValueError that names `what`."""
     if not isinstance(host, str) or host.split() != [host] or not host.isprintable():
         raise ValueError(f"{what} needs a host name or an IP address, not {host!r:.60}")
     if not isinstance(port, int) or isinstance(port, bool) or not 0 < port < 65536:
@@ -82,7 +82,7 @@ def endpoint_of(host: object, port: object, what: str) -> Endpoint:
 
 
 def _found_endpoint(host: object, port: object, what: str) -> Endpoint:
-    """As `endpoint_of`, for what others write: an IPv6 address may have brackets, and a port may be text."""
+    """Like `endpoint_of`, for other programs' entries: an IPv6 address may have brackets, and a port may be text."""
     if isinstance(host, str) and host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     if isinstance(port, str) and port.isascii() and port.isdigit() and len(port) <= 5:
@@ -91,7 +91,7 @@ def _found_endpoint(host: object, port: object, what: str) -> Endpoint:
 
 
 def _plain_and_ssl(host: object, port: object, ssl_port: object) -> tuple[Endpoint, dict[str, Endpoint]]:
-    """The address and the endpoints of an instance that has one of these ports, or both."""
+    """Return the address and the endpoints of an instance that has a plain port, an SSL port, or both."""
     ssl = None if ssl_port in _UNUSED_PORTS else _found_endpoint(host, ssl_port, "the instance's SSL endpoint")
     address = ssl if ssl and port in _UNUSED_PORTS else _found_endpoint(host, port, "the instance")
     return address, {"ssl": ssl} if ssl else {}
@@ -169,11 +169,11 @@ def _write_curator(instance: Instance, service: str, now_ms: int) -> dict[str, A
         "serviceType": "DYNAMIC",
         "uriSpec": None,
     }
-    return entry if instance.is_alive else {**entry, "enabled": False}  # Old readers refuse this field.
+    return entry if instance.is_alive else {**entry, "enabled": False}  # Old readers reject this field.
 
 
 def _write_spring(instance: Instance, service: str, now_ms: int) -> dict[str, Any]:
-    """Curator's entry with Spring Cloud's payload. Spring looks at its own status, and not at `enabled`."""
+    """Return Curator's entry with Spring Cloud's payload. Spring reads its own status field, not `enabled`."""
     given = instance.metadata
     metadata = dict(given["metadata"] if given.get("@class") == _SPRING_CLASS and "metadata" in given else given)
     if not all(isinstance(value, str) for value in metadata.values()):
@@ -193,7 +193,7 @@ def _read_druid(name: str, entry: dict[str, Any]) -> Instance:
 
 
 def _read_kafka(name: str, entry: dict[str, Any]) -> Instance:
-    """A broker without a listener for plain text has no host and port of its own."""
+    """Parse a Kafka broker. One without a plaintext listener has no top-level host and port."""
     urls = entry["endpoints"] if isinstance(entry["endpoints"], list) else []
     endpoints = {str(url).partition("://")[0]: _url_endpoint(url, f"the endpoint {url!r:.60}") for url in urls}
     if endpoints and entry.get("port") in _UNUSED_PORTS:
@@ -204,7 +204,7 @@ def _read_kafka(name: str, entry: dict[str, Any]) -> Instance:
 
 
 def _read_dubbo(name: str, url: str) -> Instance:
-    """The znode's name is the provider's URL."""
+    """Parse a Dubbo provider, whose URL is the znode's name."""
     host, port = _url_endpoint(url, "the URL in its name")
     metadata = dict(parse_qsl(url.partition("?")[2]))
     return Instance(
@@ -225,7 +225,7 @@ def _write_nerve(instance: Instance, service: str, now_ms: int) -> dict[str, Any
 
 
 class Format(NamedTuple):
-    """One that can be announced. `prefix` starts a sequential znode's name; None names it by a UUID."""
+    """A format that can be announced. `prefix` starts a sequential znode's name; with None, the name is a UUID."""
 
     prefix: str | None
     write: Callable[[Instance, str, int], dict[str, Any]]
@@ -247,7 +247,7 @@ READERS: Final[tuple[tuple[set[str], Callable[[str, dict[str, Any]], Instance], 
     ({"address", "port"}, _read_curator, False),
     ({"address", "sslPort"}, _read_curator, False),
 )
-"""The first row whose keys an entry has reads it. The last column says whether only instances have these keys."""
+"""The first row whose keys an entry has parses it. The last column says whether these keys are unique to instances."""
 
 _STATUSES: Final[tuple[tuple[str, tuple[str, ...], Callable[[str], str | None]], ...]] = (
     ("curator", ("enabled",), {"FALSE": "STOPPED"}.get),
@@ -256,7 +256,7 @@ _STATUSES: Final[tuple[tuple[str, tuple[str, ...], Callable[[str], str | None]],
     ("dubbo", ("enabled",), {"FALSE": "STOPPED"}.get),
     ("dubbo", ("disabled",), {"TRUE": "STOPPED"}.get),
 )
-"""A format, the keys that lead to a value, and the status that this value means when it is put in capitals."""
+"""Each row has a format, the keys that lead to a value, and a function from that value in upper case to a status."""
 
 
 def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
@@ -270,9 +270,9 @@ def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
 
 
 def read_instance(name: str, data: bytes | None, *, is_expected: bool = True) -> Instance:
-    """The instance in the znode `name`, in any of the formats. Raises ValueError, which says why it is none.
+    """Parse the instance in the znode `name`, in any of the formats. Raises a ValueError that says why it is not one.
 
-    Many a setting has a host and a port, too. That counts only where an instance `is_expected`.
+    Many settings have a host and a port too, so those keys alone count only if an instance `is_expected`.
     """
     try:
         entry = json.loads(data or b"")
@@ -288,7 +288,7 @@ def read_instance(name: str, data: bytes | None, *, is_expected: bool = True) ->
 
 
 def write_instance(instance: Instance, service: str, now_ms: int) -> bytes:
-    """The data of its znode. Raises ValueError if its format cannot hold all of it."""
+    """Return the data for an instance's znode. Raises ValueError if its format cannot represent all of it."""
     if instance.shard is not None and instance.format != "serverset":
         raise ValueError(f"the format {instance.format} has no shard; put it into metadata")
     entry = FORMATS[instance.format].write(instance, service, now_ms)

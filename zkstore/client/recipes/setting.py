@@ -1,4 +1,4 @@
-"""A setting: one znode as a live value with a type. `setting_text` says how the value is stored."""
+"""The setting recipe: one znode as a live, typed value. `setting_codec` defines how the value is stored."""
 
 from __future__ import annotations
 
@@ -43,32 +43,33 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 UNREAD_BYTES_MAX = 16 << 20
-"""A reader that has more unread skips the oldest values, so that it never holds `LiveSetting.value` back."""
+"""A reader with more than this unread skips its oldest values, so that it never delays `LiveSetting.value`."""
 
-_VALUE_BYTES: Final = 400  # what Python needs for one, without its text
+_VALUE_BYTES: Final = 400  # Python's memory overhead for one value, without its text
 _UNANSWERED: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError, ThrottledOpError)
 _PAUSE_S: Final = 0.05
-_TRIES_MAX: Final = 8  # A server hangs up on each request that is over its jute.maxbuffer.
+# Retries are limited, because a server closes the connection on every request above its jute.maxbuffer.
+_TRIES_MAX: Final = 8
 
 _log = logging.getLogger(__name__)
 
 
 class _Basis(NamedTuple):
-    """What a write starts from: the znode, and how many changes the setting had seen by then."""
+    """The state that a write is based on: the znode, and how many changes the setting had seen by then."""
 
     znode: Znode | None
     changes: int
 
 
 class LiveSetting(Generic[T]):
-    """The value of one znode, kept up to date. It outlives connections and sessions.
+    """The value of one znode, kept up to date. It survives lost connections and sessions.
 
     While the znode is missing, the value is the default. A stored value that has the wrong type, or that `validate`
-    refuses, is logged and shown in `error`, and the last good value stays. `validate` refuses a value by raising an
+    rejects, is logged and shown in `error`, and the last good value stays. `validate` rejects a value by raising an
     exception or by returning False.
 
-    A client with `wait=False` does not wait for a server that is away: the setting then begins with its default, and
-    `is_behind` until one answers.
+    A client with `wait=False` does not wait for an unreachable server. The setting then starts with its default, and
+    `is_behind` until a server answers.
 
     Example:
         async with client.setting("/config/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
@@ -112,7 +113,7 @@ class LiveSetting(Generic[T]):
             raise RuntimeError("this setting was used before; call client.setting() again")
         await self._mirror.__aenter__()
         try:
-            if self._mirror.zxid >= 0:  # A restarted program must not begin before the value that it last saw.
+            if self._mirror.zxid >= 0:  # Sync, so that a restarted program never sees an older value than before.
                 with suppress(NotReadOnlyError, ConnectionLossError):
                     await self._mirror.sync()
         except BaseException:
@@ -129,7 +130,7 @@ class LiveSetting(Generic[T]):
 
     @property
     def value(self) -> T:
-        """The last good value; reading it asks no server. Do not change it in place: use `update`."""
+        """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
         self._check_entered()
         return self._value
 
@@ -140,14 +141,14 @@ class LiveSetting(Generic[T]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the setting knows that it may lack changes: it is disconnected, catching up or closed."""
+        """Whether the setting may be missing changes: it is disconnected, catching up or closed."""
         return self._mirror.is_behind
 
     def changes(self) -> SettingChanges[T]:
-        """The value of now, and then each good value in order. It ends when the setting is closed.
+        """Iterate over the current value, and then over each good value in order, until the setting is closed.
 
         `value` may be ahead of a reader. Values are skipped if the reader is 16 MiB behind, or if the mirror misses
-        them, as it can with Apache's servers. The last one always comes.
+        them, as it can with Apache's servers. The latest value is always delivered.
 
         Example:
             async for value in limit.changes():
@@ -158,7 +159,7 @@ class LiveSetting(Generic[T]):
         return reader
 
     async def sync(self) -> None:
-        """Wait until the setting has all that was committed before this call.
+        """Wait until the setting reflects everything that was committed before this call.
 
         Example:
             await limit.sync()
@@ -188,7 +189,7 @@ class LiveSetting(Generic[T]):
             reader._add(value, len(data))
 
     def _stored(self, znode: Znode | None) -> bytes:
-        """A znode that was created empty, as a parent is, has no value yet, unless empty is one."""
+        """Return the data to decode. A znode created empty, such as a parent, has the default, except for str/bytes."""
         if znode is None or not (znode.data or znode.stat.version or self._kind in (str, bytes)):
             return self._default
         return znode.data or b""
@@ -218,9 +219,9 @@ class LiveSetting(Generic[T]):
     # --- writing ----------------------------------------------------------------------------------
 
     async def set(self, value: T) -> None:
-        """Store `value`, and create the znode and its parents if need be. Raises InvalidSettingError first.
+        """Store `value`, creating the znode and its parents if necessary. An invalid value raises InvalidSettingError.
 
-        Afterwards `value` shows it or a newer one. A lost answer never makes it overwrite a newer one.
+        Afterwards `value` shows it or a newer one. A retry after a lost reply never overwrites a newer value.
 
         Example:
             await limit.set(20)
@@ -234,8 +235,8 @@ class LiveSetting(Generic[T]):
     async def update(self, function: Callable[[T], T]) -> T:
         """Store `function(value)` and return it. If another writer comes first, `function` is called again.
 
-        The result is stored once at most. If an answer is lost and the znode does not show who wrote it,
-        ConnectionLossError says so. Raises InvalidSettingError if the stored value or the result is invalid.
+        The result is stored at most once. If a reply is lost and the znode does not show who wrote it,
+        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid.
 
         Example:
             await hosts.update(lambda old: [*old, "db3"])
@@ -267,7 +268,7 @@ class LiveSetting(Generic[T]):
         return _Basis(self._mirror.get(self.path), self._changes)
 
     async def _swap(self, basis: _Basis, data: bytes) -> bool | None:
-        """Write `data` if the znode is still as in `basis`. Returns whether it did, or None if nobody can tell."""
+        """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
             try:
@@ -281,7 +282,7 @@ class LiveSetting(Generic[T]):
                 await anyio.sleep(_PAUSE_S)
             else:
                 if not await self._mirror._reach(term, zxid):
-                    with suppress(ConnectionLossError):  # The write is done all the same.
+                    with suppress(ConnectionLossError):  # The write has succeeded regardless.
                         await self._mirror.sync()
                 return True
             now = await self._basis()
@@ -301,20 +302,20 @@ class LiveSetting(Generic[T]):
             await in_any_term(self._client, lambda ops: retry(lambda: make_parents(ops, self.path, self._acl)))
             raise
         except NodeExistsError:
-            # The mirror also lacks a znode that you may not read, and then this raises NoAuthError.
+            # The mirror also omits a znode that you may not read. In that case, this raises NoAuthError.
             await in_any_term(self._client, lambda ops: retry(lambda: ops.get(self.path)))
             raise
 
 
 def _is_overtaken(old: Znode | None, now: Znode | None, data: bytes) -> bool:
-    """Whether the one version that a write of `data` could have made holds something else."""
+    """Return whether the one version that our write of `data` could have created holds other data."""
     if old is None or now is None or now.stat.czxid != old.stat.czxid:
         return False
     return now.stat.version == wrap32(old.stat.version + 1) and now.data != data
 
 
 class _TopMirror(Mirror):
-    """Hands each version of its top to `take` at once, so that the setting is never behind its mirror."""
+    """A mirror that passes each version of its top znode to `take` at once, so the setting never lags behind it."""
 
     _noun = "setting"
 
@@ -333,13 +334,14 @@ class _TopMirror(Mirror):
             for change, following in zip(own, [*own[1:], None], strict=False):
                 if change.kind is not ChangeKind.DELETED:
                     self._take(change.znode)
-                elif following is None or following.zxid != change.zxid:  # A znode that is replaced was never missing.
+                # A znode that is replaced within one txn was never missing.
+                elif following is None or following.zxid != change.zxid:
                     self._take(None)
         super()._publish(changes)
 
 
 class SettingChanges(Generic[T]):
-    """One reader of a setting's values; see `LiveSetting.changes`.
+    """An iterator over a setting's values; see `LiveSetting.changes`.
 
     Example:
         first = await anext(limit.changes())

@@ -1,4 +1,4 @@
-"""A setting's value as text that people can edit, and back. Numbers and names are bare; the rest is JSON."""
+"""Encodes a setting's value as text that people can edit, and decodes it. Scalars are bare, and the rest is JSON."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _BOM: Final = "\ufeff"
 
 
 def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
-    """Raises TypeError unless values of this type can be stored."""
+    """Raise TypeError unless values of this type can be stored."""
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if kind in within or origin is Literal or kind is Any or _is_enum(kind) or (kind is bytes and not within):
         return
@@ -49,7 +49,7 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
 
 
 def encode(kind: Any, value: Any) -> bytes:
-    """Raises ValueError unless `decode` would give the same value back."""
+    """Encode `value`. Raises ValueError unless `decode` would give the same value back."""
     try:
         data = _encode(kind, value)
         same = decode(kind, data)
@@ -86,7 +86,7 @@ def _plain(value: Any) -> Any:
 
 
 def decode(kind: Any, data: bytes) -> Any:
-    """Raises ValueError, which says what was expected and where."""
+    """Decode `data` as `kind`. Raises a ValueError that says what was expected, and where."""
     if kind is bytes:
         return data
     text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
@@ -111,7 +111,7 @@ def decode(kind: Any, data: bytes) -> Any:
 
 
 def _parse(text: str) -> Any:
-    """JSON, or else a Python literal: people write 'single quotes', True and trailing commas."""
+    """Parse JSON, or else a Python literal, since people write 'single quotes', True and trailing commas."""
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
@@ -183,7 +183,7 @@ def _instance(kind: Any, plain: dict[str, Any]) -> Any:
             raise ValueError(f"{kind.__name__} has no field {reprlib.repr(name)}; it has {', '.join(fields)}")
     try:
         return kind(**{name: _at(name, fields[name], item) for name, item in plain.items()})
-    except TypeError as error:  # It names the fields that are missing.
+    except TypeError as error:  # Its message names the missing fields.
         raise ValueError(str(error)) from None
 
 

@@ -1,6 +1,6 @@
-"""How locks, elections, semaphores and services are recognised by their znodes, whichever client made them.
+"""Recognises locks, elections, semaphores and services by their znodes, whichever client created them.
 
-The page and the shell both show what `look_at` finds. Nothing here does I/O: the caller supplies a `VisibleZnodes`.
+The web UI and the shell both show what `detect` finds. This module does no I/O: the caller supplies a `VisibleZnodes`.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ Kind = Literal["exclusive", "read", "lease"]
 
 
 class Shape(NamedTuple):
-    """One way to name a contender.
+    """One naming scheme for the znodes of contenders.
 
     Attributes:
-        mark: a pattern for what stands before the sequence number.
-        recipe: what such contenders make of their parent.
-        style: the clients that use this name.
-        is_common: other znodes may have such a name by chance, so it takes an ephemeral to make a line of them.
+        mark: a regular expression for the text before the sequence number.
+        recipe: the recipe that uses such names.
+        style: the clients that use such names.
+        is_common: whether unrelated znodes may have such a name. If so, at least one must be ephemeral to count.
     """
 
     mark: str
@@ -62,9 +62,9 @@ _SHAPES: Final = (
 
 
 class Pool(NamedTuple):
-    """A semaphore that keeps its leases in one znode, and its waiters at a lock in another.
+    """The layout of a semaphore that keeps its leases below one znode, and its waiters at a lock in another.
 
-    `leases` and `waiters` follow the semaphore's path, and `lease` is a pattern for the name of a lease.
+    `leases` and `waiters` are suffixes of the semaphore's path. `lease` is a regular expression for a lease's name.
     """
 
     leases: str
@@ -84,20 +84,20 @@ _LAST_NAME: Final = r"[_-][0-9]{9,10}\Z|/[0-9a-f]{32}\Z"
 _PROBES: Final = 4
 _SAMPLE: Final = 1000
 DATA_BYTES_MAX: Final = 64 << 10
-"""A znode with more data is not taken for an instance."""
+"""A znode with more data than this is not treated as a service instance."""
 _NAME_BYTES_MAX: Final = 200
 
 
 def _pattern(shapes: Sequence[Shape]) -> str:
-    """The number of the group that matches tells the shape."""
+    """Return a regular expression for all `shapes`. The number of the matching group identifies the scheme."""
     return f"(?:{'|'.join(f'{shape.mark}()' for shape in shapes)}){_SEQUENCE}"
 
 
-# --- the line at a lock ---------------------------------------------------------------------------
+# --- the contenders of a lock ---------------------------------------------------------------------
 
 
 class Place(NamedTuple):
-    """What the name of a znode says about its contender. `leases` is 0 unless it uses one of our semaphores."""
+    """The parsed name of a contender's znode. `leases` is 0 unless it belongs to a zkstore semaphore."""
 
     znode: str
     kind: Kind
@@ -111,7 +111,7 @@ _ANY_PATTERN: Final = _pattern(_SHAPES)
 
 
 def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Place]:
-    """The contenders among a znode's children, by sequence number. By default, only those that our locks heed."""
+    """Return the contenders among `names`, by sequence number. By default, only those that our locks respect."""
     search = re.compile(_ANY_PATTERN if of_any_client else _OUR_PATTERN).search
     places = []
     for name in names:
@@ -123,7 +123,7 @@ def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Plac
 
 
 def holder_count(line: Sequence[Place]) -> int:
-    """How many at the head of a line hold the lock."""
+    """Return how many contenders at the head of `line` hold the lock."""
     for count, place in enumerate(line):
         first = line[0]
         shares = place.kind != "exclusive" and (place.kind, place.leases) == (first.kind, first.leases)
@@ -136,13 +136,13 @@ def holder_count(line: Sequence[Place]) -> int:
 
 
 class VisibleZnodes(Protocol):
-    """Znodes, as far as the caller may see them."""
+    """Read access to the znodes that the caller may see."""
 
     def names(self, path: str) -> Sequence[str] | None:
-        """The sorted names of a znode's children; None if it is missing or closed."""
+        """Return the sorted names of a znode's children, or None if it is missing or unreadable."""
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
-        """The data and Stat of each znode. A closed one has None, and a missing one is left out."""
+        """Return the data and Stat of each znode. An unreadable one maps to None, and a missing one is omitted."""
 
 
 class Participant(NamedTuple):
@@ -151,8 +151,8 @@ class Participant(NamedTuple):
     Attributes:
         state: `holds`, `leads` or `waits`; for an instance, its status in lower case.
         mode: `read` or `write` at a read-write lock.
-        name: a contender's data, cut short, or an instance's address.
-        stat: None if the znode is closed. Its czxid is a contender's fence.
+        name: a contender's data, truncated, or an instance's address.
+        stat: None if the znode is unreadable. Its czxid is a contender's fence.
     """
 
     path: str
@@ -164,7 +164,7 @@ class Participant(NamedTuple):
 
     @property
     def details(self) -> str:
-        """An instance's further endpoints, shard and metadata in one line, cut short."""
+        """An instance's additional endpoints, shard and metadata in one line, truncated."""
         if (instance := self.instance) is None:
             return ""
         shard = [] if instance.shard is None else [("shard", instance.shard)]
@@ -174,7 +174,7 @@ class Participant(NamedTuple):
 
 
 class Use(NamedTuple):
-    """What a znode is used for. `leases` is a semaphore's size, or 0 if its znodes do not tell."""
+    """The recipe that a znode is used for. `leases` is a semaphore's size, or 0 if its znodes do not show it."""
 
     path: str
     recipe: str
@@ -184,7 +184,7 @@ class Use(NamedTuple):
 
     @property
     def summary(self) -> str:
-        """How many are in which state, such as `1 holds, 2 wait`."""
+        """The number of participants in each state, such as `1 holds, 2 wait`."""
         states = [each.state for each in self.participants]
         counts = {state: states.count(state) for state in dict.fromkeys(states)}
         is_verb = self.recipe != _SERVICE
@@ -193,23 +193,23 @@ class Use(NamedTuple):
 
 
 def _owners_of(path: str) -> list[str]:
-    """The semaphores that a znode may be a part of, and then the znode itself."""
+    """Return the paths of the semaphores that a znode may be part of, and then its own."""
     ends = (end for pool in _POOLS for end in (pool.leases, pool.waiters) if end and path.endswith(end))
     return [*(owner for end in ends if (owner := path.removesuffix(end)) and not owner.endswith("/")), path]
 
 
 def may_take_part(path: str, data: bytes) -> bool:
-    """A quick test for a search: False means that a znode is neither a contender, nor a lease, nor an instance."""
+    """A cheap filter for searches. False means that the znode is not a contender, a lease or an instance."""
     return b'"host"' in data or b'"address"' in data or re.search(_LAST_NAME, path[-33:]) is not None
 
 
 def look_at(path: str, source: VisibleZnodes) -> Use | None:
-    """What a znode is used for right now; None if it has no contenders and no instances."""
+    """Return what a znode is used for right now, or None if it has no contenders and no instances."""
     return lock_at(path, source) or service_at(path, source)
 
 
 def lock_at(path: str, source: VisibleZnodes) -> Use | None:
-    """The lock, election or semaphore at `path`, or the semaphore that it is a part of."""
+    """Return the lock, election or semaphore at `path`, or the semaphore that `path` is part of."""
     for owner in _owners_of(path):
         for pool in _POOLS:
             is_part = owner == path or path in (owner + pool.leases, owner + pool.waiters)
@@ -237,13 +237,13 @@ def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -
 def _line_at(path: str, source: VisibleZnodes) -> list[tuple[Place, Participant]]:
     names = source.names(path) or ()
     if not places_of([*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]], of_any_client=True):
-        return []  # A sample saves going through a million names that are something else.
+        return []  # Checking a sample avoids matching a million unrelated names.
     places = {child_of(path, place.znode): place for place in places_of(names, of_any_client=True)}
     znodes = source.read(list(places))
     line = [(place, _contender(each, "waits", znodes[each])) for each, place in places.items() if each in znodes]
     if not any(not place.shape.is_common or _is_ephemeral(each.stat) for place, each in line):
         return []
-    if all(each.stat for _, each in line):  # The czxids still tell the order after the counter has run over.
+    if all(each.stat for _, each in line):  # The czxids give the right order even after the counter has overflowed.
         line.sort(key=lambda pair: _czxid(pair[1]))
     return line
 
@@ -266,7 +266,7 @@ def _pool_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
         return None
     waiters = [each for _, each in _line_at(path + pool.waiters, source)]
     leases = 0
-    if not pool.leases:  # kazoo keeps the size in the semaphore's data, and writes a waiter's name as b'name'
+    if not pool.leases:  # kazoo keeps the size in the semaphore's data, and writes a waiter's name as b'name'.
         waiters = [each._replace(name=re.sub(r"\Ab'(.*)'\Z", r"\1", each.name)) for each in waiters]
         data, _ = source.read([path]).get(path) or (None, None)
         leases = int(data) if data and data.isdigit() and len(data) < 10 else 0
@@ -279,13 +279,13 @@ def _pool_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
 
 
 def _probes_of(path: str, names: Sequence[str]) -> list[str]:
-    """The few children whose data decides whether a znode is a service."""
+    """Return the few children whose data decides whether a znode is a service."""
     typical = list(filter(re.compile(_INSTANCE_NAME).match, names[:_SAMPLE]))
     return [child_of(path, name) for name in dict.fromkeys([*typical[:_PROBES], *names[:_PROBES], *names[-_PROBES:]])]
 
 
 def service_at(path: str, source: VisibleZnodes) -> Use | None:
-    """The service whose instances are the children of `path`."""
+    """Return the service whose instances are the children of `path`, if they are instances."""
     names = source.names(path) or ()
     if not _instances(_probes_of(path, names), source):
         return None
@@ -295,7 +295,8 @@ def service_at(path: str, source: VisibleZnodes) -> Use | None:
 
 
 def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]:
-    from zkstore.client.recipes.service_formats import read_instance  # Locks do without json and dataclasses.
+    # Imported here, so that locks do not load json and dataclasses.
+    from zkstore.client.recipes.service_formats import read_instance
 
     found = []
     for path, znode in source.read(paths).items():

@@ -1,4 +1,4 @@
-"""Steps that queues, counters, barriers and partitioners share: write exactly once, wait for a change, clean up."""
+"""Building blocks of queues, counters, barriers and partitioners: exactly-once writes, watch groups and clean-up."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ T = TypeVar("T")
 
 _CLEAN_UP_S_MAX: Final = 1.0
 _SENDS_MAX: Final = 20
-"""A server hangs up on a request that is too large, and would do so for ever."""
+"""Resends are limited, because a server closes the connection every time on a request that is too large."""
 
 _undeletable: Final[WeakKeyDictionary[Operations, dict[str, str]]] = WeakKeyDictionary()
-"""By parent, a ticket that a session may not delete. It serves again, or each refused write would leave another."""
+"""Commit markers that a session may not delete, by parent. They are reused, or each rejected write would leak one."""
 
 
 class Site:
-    """A recipe at one path."""
+    """The base class of a recipe at one path."""
 
     def __init__(self, client: RecipeClient, path: str, acl: tuple[Acl, ...]) -> None:
         Chroot("").to_server(path)
@@ -60,14 +60,14 @@ class Site:
         return TimeoutError(f"{text} within {limit_s * 1000:.0f} ms{reason}")
 
     async def _ensure(self, ops: Operations, path: str) -> None:
-        """Create `path`: the recipe's own, one below that, or its parent."""
+        """Create `path`, which is the recipe's own path, one below it, or its parent."""
         if len(path) < len(self.path):
             await retry(partial(make_parents, ops, self.path, self._acl))
         else:
             await retry(partial(make_within, ops, self.path, path, self._acl))
 
     async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
-        """Call `write` with a ticket below `parent`; again in the next session, if it has certainly not written."""
+        """Call `write` with a commit marker below `parent`. Retry in the next session if it certainly wrote nothing."""
         while True:
             ops = (await self._client.term(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
@@ -97,24 +97,24 @@ class Site:
 
 
 class Ticket:
-    """An ephemeral znode that one transaction deletes. After a lost answer, it shows whether that was committed."""
+    """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed."""
 
     def __init__(self, ops: Operations, path: str) -> None:
         self.ops = ops
         self.path = path
         self.is_spent = False
         self.is_in_doubt = False
-        self.was_inferred = False  # No answer said that it is spent, but it is gone.
+        self.was_inferred = False  # No reply confirmed the commit, but the marker is gone.
         self._version = 0
 
     async def create(self, acl: tuple[Acl, ...]) -> bool:
-        """False if the parent is missing."""
+        """Create the marker's znode. Returns False if the parent is missing."""
         try:
             await retry(partial(self.ops.create, self.path, acl=acl, ephemeral=True))
         except NoNodeError:
             return False
         except NodeExistsError:
-            pass  # The first answer was lost.
+            pass  # An earlier try created it, and its reply was lost.
         return True
 
     async def discard(self, parent: str) -> None:
@@ -125,14 +125,14 @@ class Ticket:
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
 
     async def spend(self, fill: Callable[[Transaction], object]) -> None:
-        """Commit the writes that `fill` adds, exactly once. After a RequestError the ticket is still good."""
+        """Commit the writes that `fill` adds, exactly once. After a RequestError the marker can be used again."""
         sends = 0
 
         async def attempt() -> bool:
             nonlocal sends
             if self.is_in_doubt:
                 try:
-                    # A new version also stops the first request, should it still be on its way.
+                    # The new version also makes the earlier request fail, in case it is still in flight.
                     self._version = (await self.ops.set(self.path, b"")).version
                 except NoNodeError:
                     self.was_inferred = True
@@ -161,7 +161,7 @@ class Ticket:
 
 
 class Vigil:
-    """Reads that set watches, and a wait for the first of them to fire. The end of the session fires them all."""
+    """A group of one-shot watches: reads set them, and `wait` returns when any fires or the session ends."""
 
     def __init__(self, ops: Operations) -> None:
         self._ops = ops
@@ -178,19 +178,19 @@ class Vigil:
         self._woken = anyio.Event()
 
     async def children(self, path: str) -> list[str] | None:
-        """None if the znode is missing; then nothing is watched."""
+        """List and watch the children. If the znode is missing, return None and watch nothing."""
         return await self._read(self._ops.children, path, WatchKind.CHILDREN)
 
     async def children_and_stat(self, path: str) -> tuple[list[str], Stat] | None:
-        """None if the znode is missing; then nothing is watched."""
+        """Like `children`, but also return the parent's Stat."""
         return await self._read(self._ops.children_and_stat, path, WatchKind.CHILDREN)
 
     async def exists(self, path: str) -> Stat | None:
-        """A znode that is missing is watched, too."""
+        """Return the Stat or None, and watch the znode even if it is missing."""
         return await self._read(self._ops.exists, path, WatchKind.DATA)
 
     async def get(self, path: str) -> tuple[bytes | None, Stat] | None:
-        """None if the znode is missing; then nothing is watched."""
+        """Read and watch the znode. If it is missing, return None and watch nothing."""
         return await self._read(self._ops.get, path, WatchKind.DATA)
 
     async def _read(self, read: Callable[..., Awaitable[T]], path: str, kind: WatchKind) -> T | None:
@@ -211,7 +211,7 @@ class Vigil:
         return not all(lookout.closed for lookout in self._lookouts.values())
 
     def watches(self, path: str, kind: WatchKind = WatchKind.DATA) -> bool:
-        """Whether that watch is set and has not fired."""
+        """Return whether this watch is set and has not fired."""
         return (path, kind) in self._lookouts and not self._lookouts[path, kind].closed
 
     async def drop(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
@@ -224,13 +224,13 @@ class Vigil:
     async def end(self) -> None:
         """Remove the watches that have not fired."""
         if self._is_reading:
-            await retry(self._ops.sync)  # A cancelled read sets its watch when its answer comes.
+            await retry(self._ops.sync)  # A cancelled read still sets its watch when its reply arrives.
         for path, kind in list(self._lookouts):
             await self.drop(path, kind)
 
 
 async def clean_up(client: RecipeClient, function: Callable[[], Awaitable[object]]) -> None:
-    """Run `function` to its end whatever happens to the caller, who waits a moment for it if there is a server."""
+    """Run `function` to completion in the background. The caller waits for it briefly if a server is connected."""
     done = anyio.Event()
 
     async def run() -> None:
@@ -246,12 +246,12 @@ async def clean_up(client: RecipeClient, function: Callable[[], Awaitable[object
 
 
 async def delete_if_there(ops: Operations, path: str) -> None:
-    """Delete a znode whose name never comes again."""
+    """Delete a znode unless it is gone. This retries, so its name must never be reused."""
     with suppress(NoNodeError):
         await retry(partial(ops.delete, path))
 
 
 def seconds_of(timeout_ms: float | None) -> float:
-    """A user's time limit, for a cancel scope."""
+    """Validate a user's `timeout_ms`, and return it in seconds for a cancel scope."""
     arguments.check_wait_ms(timeout_ms)
     return math.inf if timeout_ms is None else timeout_ms / 1000

@@ -1,5 +1,5 @@
-"""Makes the znodes of a live server what they were, or what they are elsewhere: for undo, restore and copy.
+"""Writes a desired state of znodes to a live server, for undo, restore and copy.
 
-`subtrees` reads what is there, `planner` works out the writes, and `executor` makes them. `pipelining` keeps many
-requests under way for both.
+`subtrees` reads the current state, `planner` computes the writes, and `executor` performs them. `pipelining` keeps many
+requests in flight for the reading and the writing.
 """

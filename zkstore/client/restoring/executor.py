@@ -1,11 +1,11 @@
-"""A plan carried out at a live server, by writes that any client can make; so it works at Apache's server, too.
+"""Executes a plan on a live server. It uses only ordinary client writes, so it also works with Apache ZooKeeper.
 
-    open      a znode whose ACL would refuse the writes gets one more entry, for this client
-    write     in one transaction where a request has room for it, else in several, parents first
-    advance   children come and go until each counter of sequential names is where it was
-    close     every ACL becomes what the plan says
+    open      add a temporary entry for this client to each ACL that would reject the writes
+    write     send the writes in one transaction if they fit, or else in several, parents first
+    advance   create and delete children until each sequence counter has its wanted value
+    close     set every ACL to what the plan says
 
-A run that is cut off leaves a tree from which the planner finds the rest, so running it again finishes the job.
+After an interrupted run, the planner finds the remaining writes, so running it again finishes the job.
 """
 
 from __future__ import annotations
@@ -40,16 +40,18 @@ from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat, children_created
 
 Progress: TypeAlias = Callable[[str], None]
-"""Called often with how far the work is."""
+"""A callback that is called often with a progress message."""
 
 ADVANCE_MAX: Final = 10_000_000
-"""How far a counter is advanced by default. No request sets one: each number costs a create and a delete."""
+"""How far a sequence counter is advanced by default. No request sets it, so each number costs a create and a delete."""
 
-_BY_NAME_MAX: Final = 100_000  # a name that is further ahead of its parent's counter is no sequential one, but a time
-_STEPS_MAX: Final = 1_000  # of one transaction among several, so that other clients do not wait long
-_STEP_BYTES: Final = 40  # of a request, beside path, data and ACL
+# A number in a name that is further ahead of the parent's counter is taken for a timestamp.
+_BY_NAME_MAX: Final = 100_000
+# The most writes per transaction when there are several, so that other clients do not wait long.
+_STEPS_MAX: Final = 1_000
+_STEP_BYTES: Final = 40  # a write's overhead in a request, besides its path, data and ACL
 _ALONE_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
-"""The same, exactly, of a request for one step."""
+"""The exact overhead of a request with a single write."""
 _TTL_BYTES: Final = 8
 _LOSSES_MAX: Final = 3
 _PASSING: Final = "~zkstore"
@@ -61,12 +63,12 @@ class ChangedSinceError(StorageError):
 
 
 def fits(plan: Plan, bytes_max: int) -> bool:
-    """Whether one transaction holds all creates, sets and deletes."""
+    """Return whether all creates, sets and deletes fit into one transaction."""
     return sum(map(_bytes_of, plan.steps)) <= bytes_max
 
 
 def demand_room(plan: Plan, bytes_max: int) -> None:
-    """Raises RequestTooLargeError where a single write is more than a server with this request limit takes."""
+    """Raise RequestTooLargeError if a single write exceeds the server's request limit, `bytes_max`."""
     for step in plan.steps:
         size = _ALONE_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
         if step.verb in (StepVerb.CREATE, StepVerb.SET_ACL):
@@ -76,14 +78,14 @@ def demand_room(plan: Plan, bytes_max: int) -> None:
 
 
 def is_at_once(plan: Plan, bytes_max: int) -> bool:
-    """Whether all is done or nothing. A transaction cannot change an ACL."""
+    """Return whether the plan can be applied atomically. A transaction cannot change an ACL."""
     return len(plan.steps) <= 1 or (
         fits(plan, bytes_max) and all(step.verb is not StepVerb.SET_ACL for step in plan.steps)
     )
 
 
 async def compared(client: Client, changes: Sequence[RecordChange], advice: str) -> list[RecordChange]:
-    """The changes with `now` as the server has it: unchanged, or as an earlier run has left it.
+    """Return the changes with `now` read from the server, where it is unchanged or as an earlier run left it.
 
     Raises ChangedSinceError if another client has changed a znode.
     """
@@ -124,7 +126,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
 
 
 def _is_opened(current: bytes, now: bytes, then: bytes | None = None) -> bool:
-    """Whether it is the same znode with its old ACL, perhaps opened, and its old data or the wanted one."""
+    """Return whether it is the same znode, with its old ACL (perhaps opened) and either its old or the wanted data."""
     stat, old = records_.stat_of(current), records_.stat_of(now)
     has_data = stat.version == old.version or (then is not None and records_.data_of(current) == records_.data_of(then))
     return stat.czxid == old.czxid and has_data and planner.own_acl(current) == planner.own_acl(now)
@@ -138,10 +140,10 @@ async def carry_out(
     bytes_max: int = limits.FRAME_BYTES_MAX,
     advance_max: int = ADVANCE_MAX,
 ) -> list[str]:
-    """Make the writes. Returns a warning for each counter that stays behind.
+    """Execute the plan, and return a warning for each sequence counter that could not be advanced.
 
-    `bytes_max` is the server's request limit as far as it is known; smaller requests follow where it turns out lower.
-    Raises RequestError or ClientError, with a note where some of the writes are made.
+    `bytes_max` is the server's request limit, as far as it is known. If the limit turns out lower, smaller requests are
+    sent. Raises RequestError or ClientError, with a note if some of the writes may have been applied.
     """
     run = _Run(client, plan, progress, bytes_max)
     try:
@@ -162,11 +164,11 @@ class _Run:
         self._counters: dict[str, int] = {}
         self._by_name: dict[str, int] = {}
         self._creating_with: dict[str, tuple[Acl, ...]] = {}
-        self._opened: dict[str, tuple[tuple[Acl, ...], int]] = {}  # the ACL before, and the aversion since
+        self._opened: dict[str, tuple[tuple[Acl, ...], int]] = {}  # the original ACL, and the aversion after opening it
         self._closing = {step.path: (step.acl, step.version) for step in plan.steps if step.verb is StepVerb.SET_ACL}
 
     def _survey(self) -> list[tuple[RecordChange, tuple[Acl, ...], int]]:
-        """Note the counters. Returns the znodes whose ACL does not allow the writes to all, and what these need."""
+        """Collect the counters. Returns the znodes whose ACL restricts the writes, with the permissions needed."""
         needs: defaultdict[str, int] = defaultdict(int)
         for step in self._plan.steps:
             parent = step.path.rpartition("/")[0] or "/"
@@ -242,7 +244,7 @@ class _Run:
                     raise
                 path = error.path.rpartition("/")[0] or "/"
                 del behind[path]
-                if not isinstance(error, NoNodeError):  # an empty container goes by itself
+                if not isinstance(error, NoNodeError):  # The server deletes empty containers.
                     failures[path] = f"the server refused a child ({error.name}). Mend that, and do the same again"
                 continue
             for step in steps[::2]:
@@ -262,13 +264,13 @@ class _Run:
             self._made += 1
 
     async def give_up(self, error: Exception) -> None:
-        """Close what was there before and has been opened, and say how far it got."""
+        """Restore the ACLs of existing znodes that were opened, and add a note to `error` on how far the run got."""
         is_open = bool(self._made and self._creating_with)
         for path, (acl, version) in self._opened.items():
             try:
                 await self._set_acl(path, acl, version)
             except RequestError:
-                continue  # it is closed already, or another client has changed it
+                continue  # It is restored already, or another client has changed it.
             except ClientError:
                 is_open = True
                 break
@@ -285,13 +287,14 @@ class _Run:
         return None
 
     async def _set_acl(self, path: str, acl: tuple[Acl, ...], version: int | None) -> None:
-        with suppress(NoNodeError):  # a container or a TTL znode can have gone by itself
+        with suppress(NoNodeError):  # The server may have deleted a container or a TTL znode.
             await self._client.set_acl(path, acl, version=-1 if version is None else version)
 
     async def _commit(self, steps: Sequence[SubtreeWrite], *, together: int = 1) -> int:
-        """Make as many of the first steps as one request holds, a multiple of `together`. Returns how many.
+        """Commit as many leading steps as fit into one request, a multiple of `together`, and return how many.
 
-        No server tells its request limit: it closes the connection. So a request that was lost is sent in halves.
+        A server does not report its request limit, but just closes the connection. So a lost request is resent in
+        halves.
         """
         losses = 0
         while True:
@@ -318,7 +321,7 @@ class _Run:
                 self._bytes_max = min(self._bytes_max, size // 2)
 
     async def _has_landed(self, part: Sequence[SubtreeWrite]) -> bool:
-        """Whether a transaction whose answer was lost has been made, by its first and last write that would show."""
+        """Return whether a transaction whose reply was lost was applied, by its first and last detectable write."""
         await self._client.sync()
         telling = [step for step in part if step.verb is not StepVerb.SET or step.version is not None]
         for step in telling[:1] + telling[-1:]:
@@ -346,7 +349,7 @@ async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
 
 
 def _passing(behind: dict[str, int]) -> Iterator[SubtreeWrite]:
-    """One transaction's worth of children that come and go. No client ever sees one."""
+    """Yield one transaction's worth of create and delete pairs. No client ever sees these children."""
     room = _STEPS_MAX // 2
     for parent, count in behind.items():
         path = f"{parent.rstrip('/')}/{_PASSING}"
@@ -366,8 +369,11 @@ def _acl_bytes(acl: tuple[Acl, ...]) -> int:
 
 
 def _as_named_in(acl: tuple[Acl, ...], identities: Sequence[Identity] | None) -> list[Identity]:
-    """This client as an ACL names it. A server tells only the user of a digest; one before 3.7 tells nothing, and there
-    the client is taken for every user that is named, so that no guess opens a znode to all."""
+    """Return this client's identities in the form that `acl` uses.
+
+    A server reports only the user name of a digest identity, and one before 3.7 reports nothing. There the client is
+    assumed to be every user that `acl` names, so that a wrong guess never opens a znode to everybody.
+    """
     named = [Identity(entry.scheme, entry.id) for entry in acl if entry.scheme not in ("world", "ip")]
     if identities is None:
         return named
@@ -375,9 +381,9 @@ def _as_named_in(acl: tuple[Acl, ...], identities: Sequence[Identity] | None) ->
 
 
 def _entry_for(identities: Sequence[Identity]) -> Acl:
-    """An entry that lets this client do everything, and as few other clients as possible."""
+    """Return an ACL entry that grants all permissions to this client, and to as few others as possible."""
     if any(each.scheme != "ip" for each in identities):
         return Acl(OPENING_PERMS, "auth", "")
     address = next((each.id for each in identities if each.id.count(".") == 3 and ":" not in each.id), None)
-    # Apache's ACLs take no IPv6 address.
+    # Apache's ACLs do not accept IPv6 addresses.
     return Acl(OPENING_PERMS, "ip", address) if address else Acl(OPENING_PERMS, "world", "anyone")

@@ -1,4 +1,4 @@
-"""Many requests of one client, some of them under way at a time."""
+"""Runs many requests of one client, with a bounded number in flight."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _AT_ONCE_MAX: Final = 64
 
 
 async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
-    """Each path, in their order, with what `ask` gives for it. Raises what it raises for the first that fails."""
+    """Yield each path, in order, with the result of `ask`. Raises the error of the first path that fails."""
     for first in range(0, len(paths), _AT_ONCE_MAX):
         part = paths[first : first + _AT_ONCE_MAX]
         results: dict[str, T | ZkStoreError] = {}
@@ -33,8 +33,10 @@ async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> A
 async def subtree(
     top: str, ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
 ) -> AsyncGenerator[tuple[str, T], None]:
-    """A znode and the wanted ones below it, level by level. `ask` gives what is to be had of one and its children's
-    names; None for one that is gone."""
+    """Walk a znode and its wanted descendants, level by level.
+
+    `ask` returns a znode's value and the names of its children, or None if the znode is gone.
+    """
     level = [top]
     while level:
         below: list[str] = []

@@ -1,5 +1,6 @@
-"""The writes that make znodes what they were, or what they are elsewhere: one planner for undo, restore, copy, move and
-import. It does no I/O. `executor` carries a plan out.
+"""Plans the writes that bring znodes into a desired state, for undo, restore, copy, move and import.
+
+This module does no I/O. `executor` executes a plan.
 """
 
 from __future__ import annotations
@@ -16,13 +17,13 @@ from zkstore.model.paths import ancestors, parent_of, text_of
 from zkstore.model.record import acl_of
 
 OPENING_PERMS: Final = ALL | 0x100
-"""Of the entry that opens an ACL for a while. Servers store the unknown bit, so a later run recognises the entry."""
+"""The perms of the temporary entry that opens an ACL. Servers store the unknown bit, so a later run recognises it."""
 
 
 class RecordChange(NamedTuple):
-    """A znode's record as it is, and as it is to be; None where there is none.
+    """A znode's current record (`now`) and its desired one (`then`). None means that the znode does not exist.
 
-    A znode that stays as it is may be named, too. That allows the executor to open its ACL while it writes below it.
+    An unchanged znode may be listed too. That allows the executor to open its ACL while it writes below it.
     """
 
     path: bytes
@@ -37,11 +38,11 @@ class StepVerb(Enum):
     SET = "set"
     SET_ACL = "setAcl"
     DELETE = "delete"
-    ADVANCE = "advance"  # the counter of sequential names, of a znode that is there already
+    ADVANCE = "advance"  # advance the sequence counter of an existing znode
 
 
 class SubtreeWrite(NamedTuple):
-    """One step. `was` is the data before; `version` is the one that the data or the ACL must have, None for any."""
+    """One step of a plan. `was` is the old data, and `version` the expected data or ACL version (None: any)."""
 
     verb: StepVerb
     path: str
@@ -51,11 +52,11 @@ class SubtreeWrite(NamedTuple):
     ttl_ms: int | None = None
     was: bytes | None = None
     version: int | None = None
-    counter: int = 0  # the next sequential number below it, where creating its children does not lead there
+    counter: int = 0  # the next sequence number below it, if creating its children does not reach that
 
 
 class Plan(NamedTuple):
-    """Steps, the changes that they were planned for, and how many ephemerals were left out."""
+    """A list of steps, the changes that they were planned for, and the number of ephemerals that were skipped."""
 
     changes: list[RecordChange]
     steps: list[SubtreeWrite]
@@ -69,9 +70,9 @@ class Plan(NamedTuple):
 
 
 def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spares_ephemerals: bool = True) -> Plan:
-    """The steps for these changes, which name parents before their children: deletes, creates, data, ACLs, counters.
+    """Plan the steps for `changes`, which lists parents first. The order is deletes, creates, data, ACLs, counters.
 
-    Ephemerals belong to their sessions, so they stay as they are, and so does all above a living one.
+    Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted.
     """
     kept, ephemerals = _without_ephemerals(changes) if spares_ephemerals else (list(changes), 0)
     born = Counter(parent_of(path) for path, now, then in kept if now is None and then is not None)
@@ -122,7 +123,7 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> tuple[list[RecordCha
 
 
 def demand_childless(changes: Iterable[RecordChange]) -> None:
-    """Raises StorageError where a znode that is to go would keep a child."""
+    """Raise StorageError if a znode that is to be deleted would still have a child."""
     deleted = [(path, now) for path, now, then in changes if now is not None and then is None]
     leaving = Counter(parent_of(path) for path, _ in deleted)
     for path, now in deleted:
@@ -134,15 +135,15 @@ def demand_childless(changes: Iterable[RecordChange]) -> None:
 
 
 def is_begun(now: bytes, then: bytes) -> bool:
-    """Whether a run that was cut off can have left `now`: the data is right, and the ACL is right or still opened."""
+    """Return whether an interrupted run may have left `now`: the data is right, and the ACL is right or still open."""
     return records_.data_of(now) == records_.data_of(then) and own_acl(now) == own_acl(then) and not is_ephemeral(now)
 
 
 def own_acl(record: bytes) -> tuple[Acl, ...]:
-    """A znode's ACL without the entry that the executor has opened it with."""
+    """Return a znode's ACL without the executor's temporary entry."""
     return tuple(entry for entry in acl_of(record) if entry.perms != OPENING_PERMS)
 
 
 def is_ephemeral(record: bytes | None) -> bool:
-    """Whether there is a znode, and a session owns it."""
+    """Return whether the znode exists and is ephemeral."""
     return record is not None and bool(records_.stat_of(record).ephemeral_owner)

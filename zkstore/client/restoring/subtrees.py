@@ -1,4 +1,4 @@
-"""Subtrees as records by path: read from a live server, put at another path, and compared for the planner."""
+"""Reads a subtree from a live server as records by path, relocates it, and compares it for the planner."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from zkstore.model.record import acl_of
 
 
 def placed(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> tuple[dict[bytes, bytes], int]:
-    """The subtree at `top` as it is to be at `target`, and how many ephemerals were left out. /zookeeper is, too."""
+    """Relocate the subtree at `top` to `target`, without /zookeeper and ephemerals. Also count the ephemerals."""
     by_path: dict[bytes, bytes] = {}
     ephemerals = 0
     for path, each in znodes:
@@ -30,13 +30,13 @@ def placed(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> 
 
 
 async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> list[RecordChange]:
-    """From what `read` has found to what is wanted. Raises NodeExistsError where a living ephemeral is in the way."""
+    """Return the changes from `now` to `wanted`. Raises NodeExistsError if a live ephemeral is in the way."""
     result = [RecordChange(path, now.get(path), wanted.get(path)) for path in sorted(now.keys() | wanted.keys())]
     sees_digests = not now or await sees_all_digests(client)
     for at, (path, there, then) in enumerate(result):
         if there is None or then is None:
             continue
-        if is_ephemeral(there):  # else it would only show when half of the writes are made
+        if is_ephemeral(there):  # Fail now, not after half of the writes.
             raise NodeExistsError(path)
         if not sees_digests and acls.may_be_redacted(acl_of(there), acl_of(then)):
             result[at] = RecordChange(
@@ -46,9 +46,9 @@ async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[by
 
 
 def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGenerator[tuple[str, bytes], None]:
-    """The subtree as it is, level by level; nothing if `top` is not there. Raises NoAuthError.
+    """Yield the subtree level by level, or nothing if `top` does not exist. Raises NoAuthError.
 
-    Znodes that are deleted meanwhile are left out. So is /zookeeper, unless `with_zookeepers` is set.
+    Znodes that are deleted meanwhile are omitted. So is /zookeeper, unless `with_zookeepers` is set.
     """
 
     async def read_one(path: str) -> tuple[bytes, list[str]] | None:
@@ -56,7 +56,7 @@ def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGen
         try:
             if znode is not None:
                 return znode, await client.children(path) if records_.stat_of(znode).num_children else []
-        except NoNodeError:  # gone meanwhile
+        except NoNodeError:  # It was deleted meanwhile.
             pass
         return None
 
@@ -64,7 +64,7 @@ def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGen
 
 
 async def record(client: Client, path: str) -> bytes | None:
-    """A znode as a client sees it: containers and TTL znodes look like others. None where it is not there."""
+    """Return a znode's record, or None if it is missing. To a client, containers and TTL znodes look persistent."""
     try:
         data, stat = await client.get(path)
         return records_.make(data, stat, (await client.get_acl(path))[0], stat.ephemeral_owner)
@@ -73,7 +73,7 @@ async def record(client: Client, path: str) -> bytes | None:
 
 
 async def identities(client: Client) -> list[Identity] | None:
-    """This client's identities; None at a server before 3.7, which does not tell."""
+    """Return this client's identities, or None if the server is older than 3.7 and cannot report them."""
     try:
         return [Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()]
     except UnimplementedError:
@@ -81,6 +81,5 @@ async def identities(client: Client) -> list[Identity] | None:
 
 
 async def sees_all_digests(client: Client) -> bool:
-    """Whether ACLs are shown to this client as they are stored; other clients see `x` for a digest if they may only
-    read the znode."""
+    """Return whether this client sees ACLs unredacted. Others see `x` for a digest if they may only read the znode."""
     return acls.has_super(await identities(client) or ())

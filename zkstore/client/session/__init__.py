@@ -1,9 +1,11 @@
-"""How a client keeps a session with an ensemble.
+"""Maintains a client's session with an ensemble.
 
-session        a session that outlives connections, in an event loop; `state` names where it stands
-deadline       until when no server can have expired it
-ping_thread    keeps it alive while the event loop is blocked
-one_shot       a session on a plain socket, for a program that asks once and ends
-connection     one connection of a lasting session, with `tls_trouble`
-frames         what both kinds of session share, with `sasl_login`
+session        a session that survives lost connections, in an event loop; `state` has its states
+deadline       the time until which no server can have expired the session
+ping_thread    keeps the session alive while the event loop is blocked
+one_shot       a session on a blocking socket, for a program that runs one command and exits
+server_list    chooses the next server to try
+connection     one connection of a long-lived session; `tls_errors` explains its TLS failures
+frames         framing and the handshake, which both kinds of session share, as they do `sasl_login`
+outage_log     logs lost and restored connections
 """

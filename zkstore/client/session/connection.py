@@ -1,4 +1,4 @@
-"""One connection: frames over a stream. A session has many of these in its life."""
+"""Dials a server, and sends and receives frames on one connection. A session may use many connections in turn."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import ssl
 
 StreamDialler = Callable[[Address], Awaitable[Any]]
-"""Opens a byte stream to a server, trio's or anyio's, or raises OSError."""
+"""Opens a trio or anyio byte stream to a server, or raises OSError."""
 
 
 HUNG_UP: Final = "the server closed the connection"
@@ -32,13 +32,13 @@ _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 
 
 async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
-    """A plain TCP connection; what `connect` uses unless you give it another `dial`.
+    """Open a plain TCP connection. This is the default `dial` of `connect`.
 
         async def through_tunnel(address: Address):
             return await dial_tcp(Address("127.0.0.1", address.port + 10_000))
 
-    A name may stand for several servers, and `ip` picks one. Without it they are tried in a random order, because the
-    system's first one may take connections though it does not serve.
+    A name may resolve to several servers, and `ip` picks one. Without `ip` they are tried in random order, because the
+    resolver's first one may accept connections although it is not serving.
     """
     loop = loops.current()
     ips = await look_up(address) if ip is None else [ip]
@@ -61,7 +61,7 @@ class _TlsDialler:
         self._context = context
 
     async def __call__(self, address: Address, *, ip: str | None = None) -> Any:
-        """Raises OSError if nothing listens, ConnectionLossError where the handshake fails."""
+        """Open a TLS connection. Raises OSError if nothing listens, and ConnectionLossError if the handshake fails."""
         loop, stream = loops.current(), await dial_tcp(address, ip=ip)
         try:
             return await loop.start_tls(stream, self._context, address.host)
@@ -70,7 +70,7 @@ class _TlsDialler:
 
 
 def dial_tls(context: ssl.SSLContext) -> StreamDialler:
-    """TLS connections; `context` says whom to trust and what to show.
+    """Return a `dial` function for TLS. `context` has the trusted authorities and the client's certificate.
 
     connect("zk1:2281", dial=dial_tls(ssl.create_default_context(cafile="ca.pem")))
     """
@@ -80,40 +80,40 @@ def dial_tls(context: ssl.SSLContext) -> StreamDialler:
 
 
 def takes_ip(dial: StreamDialler) -> bool:
-    """Whether the session may look names up for it. A user's `dial` may know names that no name service does."""
+    """Return whether the session may resolve names for `dial`. A user's `dial` may know names that DNS does not."""
     return dial is dial_tcp or isinstance(dial, _TlsDialler)
 
 
 def is_number(host: str) -> bool:
-    """Whether it is an IP address, which needs no look-up."""
+    """Return whether `host` is an IP address, which needs no look-up."""
     return ":" in host or _IPV4.fullmatch(host) is not None
 
 
 async def look_up(address: Address) -> list[str]:
-    """The IP addresses of a host, sorted. Raises OSError."""
+    """Resolve a host to its sorted IP addresses. Raises OSError."""
     if is_number(address.host):
         return [numbered(address.host)]
     try:
         return sorted(set(await loops.current().addresses_of(address.host, address.port)))
-    except UnicodeError as error:  # An invalid name, such as `a..b`, is an unknown one: other servers may do.
+    except UnicodeError as error:  # Treat an invalid name, such as `a..b`, as unknown: other servers may work.
         raise OSError(f"not a host's name: {error}") from None
 
 
 def plain_reason(error: BaseException) -> str:
-    """The innermost reason, without Python's decoration: "Connection refused" rather than "all attempts failed"."""
+    """Return the root cause as a message: "Connection refused" rather than "all attempts failed"."""
     while isinstance(error.__cause__, BaseException) and not isinstance(error, ZkStoreError):
         error = error.__cause__
     if isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    if isinstance(error, socket.gaierror):  # Its numbers are not errno's, and on macOS they are positive.
+    if isinstance(error, socket.gaierror):  # Its codes are not errno values, and on macOS they are positive.
         return f"its name cannot be looked up: {error.strerror or error}"
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
-        return os.strerror(error.errno)  # trio's own text would say the address a second time
+        return os.strerror(error.errno)  # trio's own message would repeat the address.
     return str(error) or type(error).__name__
 
 
 class ServerConnection:
-    """Frames in both directions. Whatever ends the connection is a `ConnectionLossError` that says what happened."""
+    """A framed connection to a server. Any failure is raised as a `ConnectionLossError` that says what happened."""
 
     def __init__(self, stream: Any) -> None:
         self._stream = stream
@@ -126,10 +126,10 @@ class ServerConnection:
             *loops.current().broken,
         )
         self._received = ReceivedFrames()
-        self.is_within_frame = False  # a send is under way, or was interrupted
+        self.is_within_frame = False  # A send is in progress, or was interrupted.
 
     async def send(self, data: bytes) -> None:
-        """Send bytes that are whole frames."""
+        """Send one or more complete frames."""
         try:
             self.is_within_frame = True
             await self._send(data)
@@ -150,24 +150,24 @@ class ServerConnection:
         return data
 
     async def receive(self) -> list[bytes]:
-        """Wait for bytes; return the payloads of all frames that they complete, which may be none."""
+        """Wait for bytes, and return the payloads of the frames that they complete, which may be none."""
         return self._received.add(await self.receive_bytes())
 
     async def aclose(self) -> None:
-        """Close without ceremony; a broken stream is closed already."""
+        """Close the stream forcefully, without a graceful shutdown."""
         with anyio.CancelScope() as scope:
             scope.cancel()
             await self._stream.aclose()
 
 
 def _reason(error: Exception) -> str:
-    from zkstore.client.session import tls_trouble  # It loads ssl, which most clients never need.
+    from zkstore.client.session import tls_trouble  # This imports ssl, which most clients never need.
 
     return tls_trouble.of(error) or str(error.__cause__ or error) or type(error).__name__
 
 
 def dial_within(adopt: Callable[[socket.socket], None]) -> StreamDialler:
-    """Reach a server of this very process, which `adopt` hands the other end of a socket to."""
+    """Return a `dial` function for a server in this process. `adopt` gives the server its end of a socket pair."""
 
     async def dial(_: Address) -> Any:
         client_end, theirs = socket.socketpair()

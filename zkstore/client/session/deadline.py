@@ -1,13 +1,14 @@
-"""Until when no server can have expired a session.
+"""Tracks a session's deadline: the time until which no server can have expired it.
 
-A server counts the timeout from when it last heard of the client, which is never before the client sent. So the
+A server counts the timeout from when it last heard from the client, which is never before the client sent. So the
 deadline counts from when the last answered request was sent.
 
-That is not enough for a lock. Only the leader expires sessions, and a server that is cut off from it answers pings and
-reads for up to syncLimit ticks. While something relies on the session, a request therefore counts only when both hold:
+That is not enough for a lock. Only the leader expires sessions, and a server that is cut off from it still answers
+pings and reads for up to syncLimit ticks. While something relies on the session, a request therefore extends the
+deadline only if both of these hold:
 
 - A later write was committed. So the server was still in touch with a leader that had a quorum, and any later leader
-  starts the timeout anew. A sync would not do, because Apache's leader answers it without asking a quorum.
+  restarts the timeout. A sync is not enough, because Apache's leader answers it without consulting a quorum.
 - That write was sent at least a quarter of the timeout after the request was answered. Apache's follower reports its
   clients only when the leader pings it, every half tick, and a timeout is at least two ticks unless minSessionTimeout
   was lowered. A handshake needs no such wait, because the leader itself renews the session.
@@ -31,18 +32,18 @@ if TYPE_CHECKING:
     import logging
 
 PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
-"""A write that changes nothing."""
+"""The probe: a write that changes nothing."""
 
 OF_NO_SESSION: Final = (SessionExpiredError.code, SessionMovedError.code)
 """A reply with any other code shows that the server had the session."""
 
 _REPLY_HEAD_BYTES: Final = 16
 
-# All of these are parts of the timeout.
+# The following constants are fractions of the session timeout.
 MARGIN: Final = 1 / 20
-"""Time for a holder to stop, and for clocks that run at different rates."""
+"""A safety margin, for a lock's holder to stop and for clock drift."""
 PROBE: Final = 1 / 8
-"""How often a session that is relied on makes a write."""
+"""The interval between probes while a session is relied on."""
 _REPORT: Final = 1 / 4
 _GRAIN: Final = 1 / 32
 _FRESH: Final = 0.6
@@ -50,17 +51,16 @@ _STALE: Final = 0.7
 
 
 class Deadline:
-    """Of one session, whose first handshake was sent at `sent_s`."""
+    """The deadline of one session, whose first handshake was sent at `sent_s`."""
 
     def __init__(self, sent_s: float, timeout_s: float) -> None:
         self.timeout_s = timeout_s
         self.reliers = 0
-        self._lock = Lock()  # for `ping_thread`
+        self._lock = Lock()  # The ping thread updates the deadline, too.
         self.written_s = sent_s  # when a write was last answered
         self._heard_s = self._confirmed_s = self._presumed_s = sent_s
-        self._marks: list[
-            tuple[float, float]
-        ] = []  # a write sent after the first confirms a request sent at the second
+        # Each pair (a, b) means that a write sent after time a confirms the request sent at time b.
+        self._marks: list[tuple[float, float]] = []
         self._update()
 
     def _update(self) -> None:
@@ -69,8 +69,8 @@ class Deadline:
             self.at_s = basis_s + self.timeout_s * (1 - MARGIN)
 
     def note_handshake(self, sent_s: float, timeout_s: float) -> None:
-        """The session goes on at another connection. What the last server had not reported is void."""
-        if timeout_s > self.timeout_s:  # the longer timeout does not count from earlier requests
+        """Record a reconnect. Requests that the previous server may not have reported to the leader no longer count."""
+        if timeout_s > self.timeout_s:  # The longer timeout does not apply to earlier requests.
             self._confirmed_s -= timeout_s - self.timeout_s
             self._presumed_s -= timeout_s - self.timeout_s
         self.timeout_s = timeout_s
@@ -80,7 +80,7 @@ class Deadline:
         self._update()
 
     def note_answer(self, sent_s: float, now_s: float) -> None:
-        """A request was answered."""
+        """Record the reply to a request that was sent at `sent_s`."""
         with self._lock:
             self._heard_s = max(self._heard_s, sent_s)
             marks, reported_s = self._marks, now_s + self.timeout_s * _REPORT
@@ -92,21 +92,21 @@ class Deadline:
                 self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)
 
     def note_commit(self, sent_s: float, now_s: float) -> None:
-        """A write was committed."""
+        """Record the commit of a write that was sent at `sent_s`."""
         self.written_s = now_s
         with self._lock:
             marks = self._marks
-            # Timers fire a hair early or late; the margin covers that.
+            # Timers fire slightly early or late. The safety margin covers this tolerance.
             while marks and marks[0][0] <= sent_s + 0.001:
                 self._confirmed_s = max(self._confirmed_s, marks.pop(0)[1])
         self._update()
 
     def is_confirmed(self, now_s: float) -> bool:
-        """Whether enough time is certain to begin to rely on the session."""
+        """Return whether the leader has confirmed the session recently enough to start relying on it."""
         return now_s - self._confirmed_s <= self.timeout_s * _FRESH
 
     def rely(self, now_s: float) -> None:
-        """One more relies on it. If no write was made for long, the first one gets time to be answered."""
+        """Add a user that relies on the session. If the last write is old, the first probe gets time to return."""
         if not self.reliers:
             self._presumed_s = min(self._heard_s, now_s - self.timeout_s * _STALE)
         self.reliers += 1
@@ -118,7 +118,7 @@ class Deadline:
 
 
 class Lifetime:
-    """One session on the servers, from its first handshake to its end."""
+    """One server-side session, from its first handshake to its end. A client that renews its session has several."""
 
     def __init__(self, session_id: int, deadline: Deadline, now: Callable[[], float]) -> None:
         self.session_id = session_id
@@ -141,9 +141,9 @@ class Lifetime:
 
 
 def is_committed(frame: bytes) -> bool:
-    """Whether the answer to a multi shows that the leader took it from a live session.
+    """Return whether the reply to a multi shows that the leader accepted it from a live session.
 
-    A multi that fails has code 0 in its header, even if the session has expired. A probe may fail for lack of rights.
+    A failed multi has code 0 in its header, even if the session has expired. A probe that fails with NoAuth counts.
     """
     if not frame.startswith(jute.NULL, _REPLY_HEAD_BYTES):  # the type of the first result; -1 is an error
         return True
@@ -152,6 +152,6 @@ def is_committed(frame: bytes) -> bool:
 
 
 def log() -> logging.Logger:
-    import logging  # It takes long to load, and most clients never log.
+    import logging  # Imported here, because it is slow to load and most clients never log.
 
     return logging.getLogger("zkstore.client")

@@ -1,4 +1,4 @@
-"""How sessions talk to a server, whether they wait in an event loop (`session`) or block (`one_shot`)."""
+"""Framing, heartbeats and the handshake, shared by the async session (`session`) and the blocking one (`one_shot`)."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ PING_S_MAX: Final = 10.0
 _LENGTH_MAX: Final = 0x7FFFFFFF
 
 CLOSE_S_MAX: Final = 2.0
-"""How long closing may wait for the server, even when cancelled: long enough to have one's ephemerals removed."""
+"""How long closing waits for the server, even when cancelled. It is enough for the ephemerals to be removed."""
 
 
 class Heartbeat(NamedTuple):
-    """What the session timeout means for one connection.
+    """The intervals that follow from the session timeout for one connection.
 
     Attributes:
-        silence_s_max: silence for two thirds of the timeout means that the connection is dead; the rest is for another.
-        ping_s: after so long without a request the server is asked for a sign of life.
+        silence_s_max: after this silence, two thirds of the timeout, the connection is dead. The rest is to reconnect.
+        ping_s: a ping is sent after this long without a request.
     """
 
     silence_s_max: float
@@ -35,33 +35,33 @@ class Heartbeat(NamedTuple):
 
     @classmethod
     def of(cls, timeout_ms: float) -> Heartbeat:
-        """For the timeout that the server granted."""
+        """Return the intervals for the timeout that the server granted."""
         silence_s_max = timeout_ms / 1000 * 2 / 3
         return cls(silence_s_max, min(silence_s_max / 2, PING_S_MAX))
 
     def too_silent(self) -> str:
-        """Why a connection was given up."""
+        """Return the message for a connection that is dropped because it was silent."""
         return f"nothing was heard from it for {self.silence_s_max:.1f} s"
 
 
 def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
-    """What became of a request whose connection was lost while it was under way.
+    """Return the error for a request that was in flight when its connection was lost.
 
-    A server that is sent too much hangs up without a word, so the client has to supply the reason.
+    A server closes the connection on an oversized request without a reply, so the client has to supply that reason.
     """
-    size = len(frame) - 4  # its prefix
+    size = len(frame) - 4  # without the length prefix
     if size > FRAME_BYTES_MAX:
         lost += f". It was sent {size:,} bytes at once, and takes {FRAME_BYTES_MAX:,} unless jute.maxbuffer is larger"
     return ConnectionLossError(lost)
 
 
 def refused_identity() -> AuthFailedError:
-    """The error for an auth packet that the server has refused. A wrong digest password is no reason for that."""
+    """Return the error for a rejected auth packet. A wrong digest password does not cause such a rejection."""
     return AuthFailedError(reason="the server does not take this kind of log-in; the usual schemes are digest and sasl")
 
 
 class Reply:
-    """An answer: `code` 0 comes with a `body`, any other code without one."""
+    """A server's reply. It has a `body` only if `code` is 0."""
 
     __slots__ = ("body", "code")
 
@@ -71,7 +71,7 @@ class Reply:
 
 
 class PlannedRequest(NamedTuple):
-    """A request to come; `on_reply` as `Carrier.request` has it."""
+    """A request to be sent by `request_all`. `on_reply` works as in `RequestSender.request`."""
 
     opcode: int
     body: bytes
@@ -79,42 +79,42 @@ class PlannedRequest(NamedTuple):
 
 
 class Carrier(Protocol):
-    """A session, as requests see it."""
+    """The interface through which operations send requests on a session."""
 
     @property
     def host(self) -> str:
-        """The host of the current server, as it was given."""
+        """The host of the current server, as the connect string has it."""
 
     async def request(self, opcode: int, body: bytes = b"", on_reply: Callable[[int], None] | None = None) -> Reply:
-        """Ask, and wait for the answer.
+        """Send a request, and wait for its reply.
 
-        `on_reply(code)` runs when the answer has arrived and before anything after it is looked at. Raises
-        ConnectionLossError, SessionLostError or AuthFailedError when there will be no answer.
+        `on_reply(code)` runs when the reply arrives, before any later frame is processed. Raises ConnectionLossError,
+        SessionLostError or AuthFailedError if there will be no reply.
         """
 
     async def request_all(self, requests: Sequence[PlannedRequest]) -> list[Reply]:
-        """Ask all of these without waiting for an answer between them. Raises where one of them gets none."""
+        """Send all requests pipelined, and return their replies. Raises if any of them gets no reply."""
 
 
 class FrameConnection(Protocol):
-    """Frames in both directions. Whatever ends the connection is a `ConnectionLossError` that says what happened."""
+    """A framed connection to a server. Any failure is raised as a `ConnectionLossError` that says what happened."""
 
     async def send(self, data: bytes) -> None:
-        """Send bytes that are whole frames."""
+        """Send one or more complete frames."""
 
     async def receive(self) -> list[bytes]:
-        """Wait for bytes; return the payloads of all frames that they complete, which may be none."""
+        """Wait for bytes, and return the payloads of the frames that they complete, which may be none."""
 
 
 class ReceivedFrames:
-    """Bytes as they come, until they are whole frames."""
+    """Buffers received bytes, and splits them into frames."""
 
     def __init__(self) -> None:
         self._received = bytearray()
         self._length_max = FIRST_ANSWER_BYTES_MAX
 
     def add(self, data: bytes | bytearray) -> list[bytes]:
-        """The payloads of all frames that `data` completes. Raises ProtocolError for what cannot be one."""
+        """Return the payloads of the frames that `data` completes. Raises ProtocolError for an invalid length."""
         self._received += data
         received, frames, offset, size = self._received, [], 0, len(self._received)
         while size - offset >= 4:
@@ -132,14 +132,14 @@ class ReceivedFrames:
 
 
 class Handshake(NamedTuple):
-    """What a server answered to a ConnectRequest, and the frames that came right after."""
+    """A server's response to a ConnectRequest, and the frames that arrived with it."""
 
     response: ConnectResponse
     rest: list[bytes]
 
 
 async def shake_hands(connection: FrameConnection, request: ConnectRequest) -> Handshake:
-    """Ask for a session; whether it was granted is in the response. Raises ConnectionLossError or ProtocolError."""
+    """Request a session. The response says whether it was granted. Raises ConnectionLossError or ProtocolError."""
     await connection.send(jute.buffer(request.encode()))
     frames: list[bytes] = []
     while not frames:

@@ -1,7 +1,7 @@
-"""A session for a program that asks once and ends: one connection on a plain socket, and no event loop to wait for.
+"""A session for a program that runs one command and exits: one connection on a blocking socket, and no event loop.
 
-Its methods are coroutines like those of `session`, so that both carry the same `Operations`; but they block and never
-suspend, and `finish` runs them. It receives no watch events. It exists because importing trio would more than double
+Its methods are coroutines like those of `session`, so that both work with `Operations`. But they block instead of
+suspending, and `finish` runs them. It receives no watch events. It exists because importing trio would more than double
 the time of a single command.
 """
 
@@ -38,12 +38,12 @@ from zkstore.wire.records import AuthPacket, ConnectRequest, ReplyHeader, Reques
 from zkstore.zones import numbered
 
 AT_ONCE_S_MAX: Final = 1.0
-"""A session that takes longer to open is left to `connect`, where the user sees what is being tried."""
+"""If opening takes longer, the caller falls back to `connect`, which shows the user what is being tried."""
 
 T = TypeVar("T")
 
 _Endpoint = tuple[socket.AddressFamily, tuple[Any, ...]]
-"""Where one server listens, as the system's calls take it."""
+"""A server's address, in the form that the socket calls take."""
 
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -57,21 +57,21 @@ def finish(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 class SocketConnection:
-    """Frames over a blocking socket. What ends the connection is a ConnectionLossError, and silence a TimeoutError."""
+    """A framed blocking socket. A failure raises ConnectionLossError, and silence raises TimeoutError."""
 
     def __init__(self, stream: socket.socket) -> None:
         self.stream = stream
         self._received = ReceivedFrames()
 
     async def send(self, data: bytes) -> None:
-        """Send bytes that are whole frames."""
+        """Send one or more complete frames."""
         try:
             self.stream.sendall(data)
         except OSError as error:
             raise ConnectionLossError(f"the connection broke: {error}") from error
 
     async def receive(self) -> list[bytes]:
-        """Wait for bytes; return the payloads of all frames that they complete, which may be none."""
+        """Wait for bytes, and return the payloads of the frames that they complete, which may be none."""
         try:
             data = self.stream.recv(RECEIVE_BYTES)
         except TimeoutError:
@@ -84,7 +84,7 @@ class SocketConnection:
 
 
 class OneShotSession:
-    """A session that a server has granted. It ends with its connection."""
+    """An established session that does not reconnect."""
 
     def __init__(self, connection: SocketConnection, server: Address, timeout_ms: int, frames: list[bytes]) -> None:
         self._connection = connection
@@ -100,7 +100,7 @@ class OneShotSession:
         return self._server.host
 
     async def introduce(self, identities: Iterable[tuple[str, bytes | None]]) -> None:
-        """Send the client's identities. Whether they are accepted shows when the next request is answered."""
+        """Send the client's identities. A rejection is raised by the next request."""
         for scheme, credential in identities:
             if scheme == sasl_login.SCHEME:
                 try:
@@ -114,7 +114,7 @@ class OneShotSession:
             self._identities_sent += 1
 
     async def request(self, opcode: int, body: bytes = b"", on_reply: Callable[[int], None] | None = None) -> Reply:
-        """See `Carrier.request`. After an error there is no further answer."""
+        """See `RequestSender.request`. After an error, every further request fails too."""
         (reply,) = await self.request_all([PlannedRequest(opcode, body, on_reply)])
         return reply
 
@@ -161,10 +161,10 @@ class OneShotSession:
                 return header, answer
             elif header.xid > xid and header.xid not in (XID_PING, XID_NOTIFICATION):
                 raise ProtocolError(f"an answer to request {header.xid}, which is not the next one")
-            # What is left answers a request that was interrupted.
+            # Anything else is skipped, such as the reply to an interrupted request.
 
     async def _receive(self) -> list[bytes]:
-        """Frames, however long they take, as long as the server shows that it is there."""
+        """Wait for frames for as long as the server answers pings."""
         since = monotonic()
         self._connection.stream.settimeout(self._heartbeat.ping_s)
         while True:
@@ -176,7 +176,7 @@ class OneShotSession:
                 await self._connection.send(PING)
 
     async def close(self) -> None:
-        """End the session on the server, too, so that its ephemerals go at once."""
+        """Close the session on the server too, so that its ephemerals are deleted at once."""
         self._heartbeat = Heartbeat(CLOSE_S_MAX, CLOSE_S_MAX)
         with self._connection.stream, suppress(ClientError, AuthFailedError):
             await self.request(Opcode.CLOSE_SESSION)
@@ -185,9 +185,9 @@ class OneShotSession:
 def open_session(
     addresses: Sequence[Address], *, timeout_ms: int, identities: Iterable[tuple[str, bytes | None]], read_only: bool
 ) -> OneShotSession | None:
-    """A session with one of these servers; None if none grants one at once.
+    """Open a session with one of these servers. Returns None if none of them grants one quickly.
 
-    `read_only` takes one without a quorum, but only where no other has one: what it shows may be old.
+    `read_only` accepts a server without a quorum, but only as a last resort, because its data may be stale.
     """
     at_once_s = min(AT_ONCE_S_MAX, timeout_ms / 1000)
     servers = _look_up(addresses, at_once_s / 2)
@@ -213,7 +213,7 @@ def open_session(
 
 
 def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Address, _Endpoint]]:
-    """Each server that the names stand for, as far as the name service tells in time."""
+    """Resolve the addresses, and return the servers that were found within `patience_s`."""
     found: list[tuple[Address, _Endpoint]] = []
 
     def look_up(address: Address) -> None:
@@ -221,7 +221,7 @@ def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Addr
             infos = socket.getaddrinfo(numbered(address.host), address.port, type=socket.SOCK_STREAM)
             found.extend([(address, (family, place)) for family, _, _, _, place in infos])
 
-    # In threads, because a look-up takes no timeout.
+    # Use threads, because getaddrinfo has no timeout.
     threads = [Thread(target=look_up, args=(address,), daemon=True) for address in addresses]
     until_s = monotonic() + patience_s
     for thread in threads:
@@ -232,7 +232,7 @@ def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Addr
 
 
 def _dial(place: _Endpoint, patience_s: float) -> socket.socket:
-    """A connection whose every step may take so long. Raises OSError."""
+    """Connect a socket on which every operation times out after `patience_s`. Raises OSError."""
     stream = socket.socket(place[0], socket.SOCK_STREAM)
     try:
         stream.settimeout(patience_s)

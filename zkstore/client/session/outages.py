@@ -1,4 +1,4 @@
-"""What the logger `zkstore.client` is told of a session: a warning for each loss, and a line for each recovery."""
+"""Logs a session's outages to the logger `zkstore.client`: a warning for each loss, and a line for each recovery."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _log = logging.getLogger("zkstore.client")
 
 
 class OutageLog:
-    """Of one client."""
+    """Logs the outages of one client."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -32,7 +32,7 @@ class OutageLog:
         self._warn("%s; trying to resume session %s", lost, hex_text(session_id))
 
     def not_connected(self, troubles: str) -> None:
-        """Every server has failed. It says so once a minute."""
+        """Warn that every server has failed, at most once a minute."""
         if self._since_s is not None and (self._warned_s is None or self._now() - self._warned_s >= _REMIND_S):
             self._warn("no connection for %.1f s (%s); still trying", self._now() - self._since_s, troubles)
 

@@ -1,8 +1,8 @@
 """Keeps a session alive while its event loop is blocked: `connect(..., ping_thread=True)`.
 
-A thread with a loop of its own holds the connection to the server and passes all frames on through a socket pair. When
-the session falls silent, the thread makes the requests that keep it alive and moves its deadline. It does not
-reconnect: if the connection breaks while the loop is blocked, the deadline passes as it would without the thread.
+A thread with its own loop holds the connection to the server, and relays all frames through a socket pair. When the
+session falls silent, the thread sends the requests that keep it alive and extend its deadline. It does not reconnect:
+if the connection breaks while the loop is blocked, the deadline passes as it would without the thread.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from zkstore.wire import jute
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import PathWatchRequest, RequestHeader
 
-_XID: Final = 0x7FFFFFFF  # the session stops short of it
+_XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
 _OWN_ANSWER: Final = jute.int32(_XID)
 _READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", False).encode())
 _WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + PROBE_BODY)
@@ -34,7 +34,7 @@ _LOOK_S: Final = 0.02
 
 
 class PingThread:
-    """One connection's thread. It keeps `life` alive, once the session has set that."""
+    """The relay thread of one connection. It keeps `life` alive, once the session has set that attribute."""
 
     def __init__(self) -> None:
         self.life: Lifetime | None = None
@@ -43,7 +43,7 @@ class PingThread:
         self._asked: tuple[float, bytes] | None = None
 
     async def open(self, dial: StreamDialler, address: Address) -> Any:
-        """A stream that leads to the server. If the server cannot be reached it ends, and `error` says why."""
+        """Return a stream to the server. If the server is unreachable, the stream ends and `error` says why."""
         ours, theirs = socket.socketpair()
         backend = loops.running() or "asyncio"
 
@@ -55,7 +55,7 @@ class PingThread:
         return await loops.current().adopt(ours)
 
     async def _run(self, near: socket.socket, dial: StreamDialler, address: Address) -> None:
-        # Neither direction may hold the thread up, so frames wait in channels.
+        # Frames are buffered in channels, so that neither direction can block the thread.
         requests, answers = loops.Mailbox[bytes](), loops.Mailbox[bytes]()
         session = ServerConnection(await loops.current().adopt(near.dup()))
         try:
@@ -73,7 +73,7 @@ class PingThread:
         received = ReceivedFrames()
         with suppress(ConnectionLossError, ProtocolError):
             while True:
-                # Whole frames only, so that a request of this thread never lands within one.
+                # Relay only whole frames, so that this thread's own requests never land inside one.
                 if frames := received.add(await session.receive_bytes()):
                     requests.send_nowait(b"".join(map(jute.buffer, frames)))
                     self._sent_s = loops.clock_s()
@@ -107,7 +107,7 @@ class PingThread:
         while (life := self.life) is None:
             await anyio.sleep(_LOOK_S)
         while life.time_left_s:
-            # A little later than the session itself would, so that the thread is silent while the loop runs.
+            # Wait a little longer than the session does, so that the thread stays silent while the loop runs.
             pause_s = life.deadline.timeout_s * (PROBE * 1.2 if life.deadline.reliers else 0.4)
             if self._asked is None and loops.clock_s() >= self._sent_s + pause_s:
                 self._sent_s = loops.clock_s()
@@ -120,9 +120,9 @@ class PingThread:
             return False
         (sent_s, request), self._asked = self._asked, None
         deadline, now_s = self.life.deadline, self.life.now()
-        # A refusal, such as NoAuth where the root is closed, shows a live session just as well.
+        # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
         (code,) = unpack_int32(frame, 12)
-        # Not at the last moment: the other thread may just have seen the deadline pass.
+        # Do not extend the deadline at the last moment: the other thread may just have seen it pass.
         if code not in OF_NO_SESSION and self.life.time_left_s > deadline.timeout_s * MARGIN:
             deadline.note_answer(sent_s, now_s)
             if request is _WRITE and code == 0 and is_committed(frame):

@@ -1,4 +1,4 @@
-"""How a client logs in by SASL: by a password (DIGEST-MD5), or by a Kerberos ticket (GSSAPI)."""
+"""The client's side of SASL authentication, by password (DIGEST-MD5) or by Kerberos ticket (GSSAPI)."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ _Result = TypeVar("_Result")
 SCHEME: Final = "sasl"
 
 Ask = Callable[[bytes], Awaitable[bytes | None]]
-"""Sends a token and returns the server's."""
+"""Sends a SASL token and returns the server's token."""
 
-_XID: Final = 0  # of no request
+_XID: Final = 0  # No ordinary request uses this xid.
 _NOT_OFFERED: Final = "the server offers no such log-in by SASL; is the scheme digest meant?"
 
 
 def refusal() -> AuthFailedError:
-    """The error for a token that the server has refused. It does not say why."""
+    """Return the error for a token that the server has rejected. The server gives no reason."""
     return AuthFailedError(reason="the server refuses the log-in by SASL; check the user and the password or ticket")
 
 
 async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
-    """`credential` is user:password; without one a ticket is shown, for zookeeper at `host` or for the principal that
-    `credential` names, such as zookeeper/zk1.example.org@EXAMPLE.ORG.
+    """Authenticate by SASL. Raises AuthFailedError, also if the server fails to authenticate itself.
 
-    Raises AuthFailedError, also where the server does not prove itself.
+    A `credential` of the form user:password selects DIGEST-MD5. Otherwise Kerberos is used, for the principal that
+    `credential` names, such as zookeeper/zk1.example.org@EXAMPLE.ORG, or by default for zookeeper at `host`.
     """
     given = (credential or b"").decode("utf-8", "replace")
     if not given or ("/" in given and ":" not in given):
@@ -44,7 +44,7 @@ async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
 
 
 async def _say_password(given: str, ask: Ask) -> None:
-    import secrets  # Most clients have no need of these.
+    import secrets  # Imported here, because most clients never need these.
 
     from zkstore.wire import digest_md5
 
@@ -81,8 +81,7 @@ async def _show_ticket(server: str, ask: Ask) -> None:
 
 
 async def _aside(work: Callable[[], _Result]) -> _Result:
-    """Run a call that may wait for the realm's servers without blocking other tasks. A single command has no other
-    tasks, and no event loop."""
+    """Run a call that may wait for the KDC in a thread. Without an event loop, as in a one-shot command, call it."""
     if "anyio" not in sys.modules:
         return work()
     import anyio.to_thread
@@ -95,9 +94,9 @@ async def _aside(work: Callable[[], _Result]) -> _Result:
 async def log_in_first(
     connection: FrameConnection, identities: Iterable[tuple[str, bytes | None]], host: str
 ) -> list[bytes]:
-    """Log in as those of `identities` that are for it, before anything else is asked: a server may demand it.
+    """Authenticate with the SASL entries of `identities` before any other request, as a server may require.
 
-    Returns what else the server has said meanwhile.
+    Returns the other frames that arrived meanwhile.
     """
     other_frames: list[bytes] = []
 
@@ -123,7 +122,7 @@ async def log_in_first(
 
 
 async def log_in_by(carrier: Carrier, credential: bytes | None) -> None:
-    """Log in through the requests of an existing session."""
+    """Authenticate on an established session, by ordinary requests."""
 
     async def ask(token: bytes) -> bytes | None:
         reply = await carrier.request(Opcode.SASL, SaslPacket(token).encode())

@@ -1,7 +1,7 @@
-"""Which server a session tries next, how long it waits for that one, and why each has failed.
+"""Chooses the server that a session tries next and its timeout, and records why each server has failed.
 
-A name may stand for several servers, and each of its addresses counts as one. Names are looked up in tasks of their
-own, all at once, so a slow name service takes no time from any server.
+A name may resolve to several addresses, and each counts as one server. Names are resolved concurrently in background
+tasks, so slow DNS does not use up any server's time.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from zkstore.errors import ConnectionLossError
 NO_ANSWER: Final = "no answer"
 
 _FRESH_S: Final = 1.0
-"""A name is looked up again after so long, because a server that restarts may get another address."""
+"""A name is resolved again after this long, because a restarted server may get another address."""
 _LOOK_UP_S: Final = 0.5
-"""After so long, the session goes on with the addresses that it knows."""
+"""How long the session waits for DNS before it continues with the addresses that it knows."""
 _DIAL_S: Final = 1.0
-"""One of a name's several addresses has so long to take the connection. IPv6 often leads nowhere."""
+"""The connect timeout for one of a name's several addresses. It is short, because IPv6 is often unreachable."""
 _TROUBLES_MAX: Final = 7
 
 
 class KnownServer(NamedTuple):
-    """One server. Without an `ip`, the address is a number already, or the user's `dial` knows what it means."""
+    """One server. `ip` is None if the address is an IP address already, or if the user's `dial` resolves it."""
 
     address: Address
     ip: str | None = None
@@ -43,18 +43,18 @@ class KnownServer(NamedTuple):
 
 
 class _Name:
-    """One entry of the connect string, and the servers that it stands for."""
+    """One entry of the connect string, and the servers that it resolves to."""
 
     def __init__(self, address: Address, *, is_looked_up: bool) -> None:
         self.address = address
         self.servers = [] if is_looked_up else [KnownServer(address)]
         self.fresh_until_s = float("-inf") if is_looked_up else float("inf")
-        self.asked_s: float | None = None  # when the look-up began that is under way
+        self.asked_s: float | None = None  # when the look-up in progress began
         self.trouble = "the name service has not answered yet"
 
 
 class ServerList:
-    """The servers of one client, in an order of its own. `spawn` starts a task that ends with the client."""
+    """The servers of one client, in random order. `spawn` starts a task that ends with the client."""
 
     def __init__(
         self,
@@ -73,14 +73,14 @@ class ServerList:
         self._turns = 0
         self._last_turns: dict[KnownServer, int] = {}
         self._troubles: dict[KnownServer, str] = {}
-        self._silences = 0  # in a row
+        self._silences = 0  # consecutive attempts that got no response
         self._looked_up: Latch | None = None
 
     def __len__(self) -> int:
         return sum(len(name.servers) or 1 for name in self._names)
 
     async def choose(self, wanted: KnownServer | None = None) -> KnownServer | None:
-        """The `wanted` server, or the one that was not tried for longest. None if no name has an address."""
+        """Return `wanted`, or else the least recently tried server. Returns None if no name has an address."""
         if wanted is None:
             await self._look_up_all()
             known = [each for name in self._names for each in name.servers]
@@ -110,7 +110,7 @@ class ServerList:
             ips = await connection.look_up(name.address)
         except OSError as error:
             name.trouble = connection.plain_reason(error)
-            if error.errno != socket.EAI_AGAIN:  # While the name service is down, the old addresses are the best guess.
+            if error.errno != socket.EAI_AGAIN:  # While DNS is down, the old addresses are the best guess.
                 name.servers = []
         else:
             name.servers = [KnownServer(name.address, ip) for ip in self._rng.sample(ips, len(ips))]
@@ -118,16 +118,16 @@ class ServerList:
         release(self._looked_up)
 
     def patience_s(self, whole_s: float, patience_s_max: float) -> float:
-        """One server's part of `whole_s`. It doubles each time that it was too short for every one of them."""
+        """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
         return min(patience_s_max, whole_s / len(self) * 2.0 ** min(self._silences // len(self), 10))
 
     def dialler_of(self, server: KnownServer) -> StreamDialler:
-        """What opens a stream to this very server. Any thread may call it."""
+        """Return a `dial` function for exactly this server. Any thread may call that function."""
         if server.ip is None:
             return self._dial
         dial_ip: Callable[..., Awaitable[Any]] = self._dial
         has_others = any(name.address == server.address and len(name.servers) > 1 for name in self._names)
-        # By its second attempt the others have had their turn, so it may take longer.
+        # By the second attempt the other addresses have been tried, so it may take longer.
         limit_s = _DIAL_S if has_others and server not in self._troubles else None
 
         async def dial(address: Address) -> Any:
@@ -149,7 +149,7 @@ class ServerList:
         self._silences = 0
 
     def troubles(self) -> str:
-        """What went wrong with each server since the last connection; for people."""
+        """Return a message that says what went wrong with each server since the last connection."""
         lines = []
         for name in sorted(self._names, key=lambda name: name.address):
             tried = {each: self._troubles[each] for each in name.servers if each in self._troubles}
@@ -164,9 +164,9 @@ class ServerList:
         return "; ".join(lines)
 
 
-# --- looking for a server that takes writes -----------------------------------------------------------
+# --- looking for a server that accepts writes -----------------------------------------------------
 #
-# A read-only server may be cut off from others that have a quorum. Then its data is old, and gets older.
+# A read-only server may be cut off from others that have a quorum. Its data then grows ever more stale.
 
 _PAUSE_S_MIN: Final = 0.1
 _PAUSE_S_MAX: Final = 60.0
@@ -176,7 +176,7 @@ _ANSWER: Final = b"rw"
 
 
 async def find_writable(servers: ServerList) -> KnownServer:
-    """The first server that takes writes. They are asked one after the other, less and less often."""
+    """Return the first server that accepts writes. The servers are polled in turn, with growing pauses."""
     pause_s = _PAUSE_S_MIN
     while True:
         await anyio.sleep(pause_s)

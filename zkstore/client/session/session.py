@@ -1,13 +1,13 @@
-"""A session: it outlives connections. Requests wait in line for the next one, watches and identities move along.
+"""The client's session, which survives lost connections. Watches and identities are restored on each new one.
 
-One task (`run`) dials, shakes hands and then converses, until the session ends. Requests are put in line by `request`
-and answered in order; those under way when a connection breaks fail with ConnectionLossError, because their outcome is
-unknown, and those not yet sent wait.
+One task (`_run`) dials, does the handshake and reads replies, until the session ends. `request` queues a request, and
+replies arrive in order. When a connection breaks, requests in flight fail with ConnectionLossError, because their
+outcome is unknown. Those that were not sent yet wait for the next connection.
 
-    CONNECTING ─> CONNECTED <─> SUSPENDED      and from each of them the ends: EXPIRED, AUTH_FAILED, CLOSED
+    CONNECTING ─> CONNECTED <─> SUSPENDED      and from each of these to EXPIRED, AUTH_FAILED or CLOSED
 
-A client that renews its session goes from EXPIRED to CONNECTED again, with a new `Lifetime`. A second task
-(`_keep_time`) does all that depends on the clock, so that no request needs a timer of its own.
+A client that renews its session goes from EXPIRED to CONNECTED again, with a new `SessionLifetime`. A second task
+(`_run_timers`) handles everything that depends on the clock, so that no request needs its own timer.
 """
 
 from __future__ import annotations
@@ -80,23 +80,26 @@ from zkstore.wire.records import (
 from zkstore.wire.responses import WatcherEvent
 
 FIRST_CONNECTION_S: Final = 1.0
-"""With `wait=False`, a program whose servers are up should still not begin with its defaults."""
+"""With `wait=False`, recipes still wait this long, so that they do not start with defaults while the servers are up."""
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 1.0
 STEADY_S = 1.0
-"""A connection that lasted shorter than this counts as a failed attempt, or a server that drops the client at once
-would be dialled in a busy loop."""
+"""A shorter connection counts as a failed attempt. Otherwise a server that drops the client at once would be dialled in
+a busy loop.
+"""
 
 _EARLY_S: Final = 1e-6
 _IDLE_S: Final = float("inf")
 _FOREVER_MS: Final = 1e15
 _LONG_AGO_S: Final = float("-inf")
 _LOOK_RELIED_ON_S: Final = 0.1
-"""A loop's timers stand still while the machine sleeps, so a holder looks at the deadline this often. Others see it
-with their next ping: a thousand threads that all wake so often would starve each other of the interpreter."""
+"""How often the deadline is checked while it is relied on, because a loop's timers stop while the machine sleeps.
+
+Other sessions check with their next ping: a thousand threads that woke this often would starve each other of the GIL.
+"""
 
 _Failure = Callable[[], Exception]
-"""Makes the error for each request that fails; one error object raised in many tasks would collect their tracebacks."""
+"""Creates a new error for each failed request. One error object raised in many tasks would collect their tracebacks."""
 
 _AUTH_FAILED: Final = AuthFailedError.code
 _UNIMPLEMENTED: Final = UnimplementedError.code
@@ -117,25 +120,25 @@ _LATER_OPCODES: Final = frozenset(
         Opcode.WHO_AM_I,
     }
 )
-"""Came after ZooKeeper 3.4. A server hangs up after one that it lacks, so the first of each kind travels alone."""
+"""Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
 _NEVER_ALONE: Final = frozenset({Opcode.REMOVE_WATCHES})
-"""Callers send it together with the read that sets the next watch."""
+"""These are exempt from being sent alone, because callers pipeline them with the read that sets the next watch."""
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
 
 
 class Follower(Protocol):
-    """What keeps a mirror up to date on the present connection."""
+    """Receives a mirror's stream on the current connection."""
 
     def take(self, zxid: int, frame: bytes) -> None:
-        """A frame of its stream, without the ReplyHeader."""
+        """Handle a frame of the stream, without its ReplyHeader."""
 
     def lose(self) -> None:
-        """The connection is gone."""
+        """Handle the loss of the connection."""
 
 
 class _Call:
-    """One request from its line to its answer."""
+    """One request, from when it is queued until its reply arrives."""
 
     __slots__ = (
         "connection",
@@ -162,10 +165,10 @@ class _Call:
         self.frame = _REQUEST_HEAD.pack(len(body) + 8, xid, opcode) + body
         self.done = done
         self.on_reply = on_reply
-        self.connection: int | None = None  # the only one on which it makes sense
-        self.life: Lifetime | None = None  # likewise
+        self.connection: int | None = None  # if set, the only connection on which it may be sent
+        self.life: Lifetime | None = None  # if set, the only session in which it may be sent
         self.failure: _Failure | None = None
-        self.since_s = _LONG_AGO_S  # when it was made, if there was no connection then
+        self.since_s = _LONG_AGO_S  # when it was queued, if there was no connection then
 
     def answer(self, code: int, body: Reader) -> None:
         self.reply = Reply(code, body)
@@ -180,7 +183,7 @@ class _Call:
 
 
 class Session:
-    """The session's state, its line of requests, and the tasks that keep it connected."""
+    """The session's state, its request queue, and the tasks that keep it connected."""
 
     _loop: Loop
     _servers: ServerList
@@ -202,21 +205,22 @@ class Session:
     ) -> None:
         self.state = SessionState.CONNECTING
         self.session_id = 0
-        self.timeout_ms = timeout_ms  # the server's answer, once there is one
+        self.timeout_ms = timeout_ms  # replaced by the negotiated timeout after the handshake
         self.server: Address | None = None
         self.last_zxid = 0
         self.watches = watches
-        self.connections = 0  # on which it was alive, so far
-        self.followers: dict[int, Follower] = {}  # by the number of their stream
+        self.connections = 0  # the number of connections established so far
+        self.followers: dict[int, Follower] = {}  # by stream number
         self.life: Lifetime | None = None
         self.is_started = False
-        self.waits = waits  # False: opening does not wait for a connection, and requests do so only for a while
+        # If False, opening does not wait for a connection, and requests wait only for a limited time.
+        self.waits = waits
         self._connect_timeout_ms = 0.0
         self._loss = "no server was tried yet"  # why the last connection or session ended
-        self._is_moving = False  # The client itself has hung up, to go where it is served better.
+        self._is_moving = False  # The client itself has disconnected, in order to reconnect or switch servers.
         self._was_behind = False
-        self._former_zxid = 0  # the last one of a lost session, until the next session sees one
-        self._renews = renews  # None: the deadline is not enforced
+        self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
+        self._renews = renews  # None means that the deadline is not enforced.
         self._has_terms = self._is_closing = False
         self._has_ping_thread = has_ping_thread
         self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
@@ -228,16 +232,17 @@ class Session:
         self._addresses = list(addresses)
         self._password = bytes(PASSWORD_BYTES)
         self._seen_writable = False
-        self._abandoned: ConnectRequest | None = None  # for a session that was given up, and that a server may have
-        self._visited: KnownServer | None = None  # of the last connection
-        self._next: KnownServer | None = None  # where to go, out of turn
-        self._untried = _LATER_OPCODES  # on this connection
+        # the handshake for an abandoned session that a server may still have
+        self._abandoned: ConnectRequest | None = None
+        self._visited: KnownServer | None = None  # the server of the last connection
+        self._next: KnownServer | None = None  # a server to try next, out of turn
+        self._untried = _LATER_OPCODES  # the newer opcodes that were not yet used on this connection
         self._lacking: set[tuple[KnownServer | None, int]] = set()
         self._xid = 0
-        self._waiting: dict[_Call, None] = {}  # in order; a cancelled call leaves from anywhere in it
+        self._waiting: dict[_Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
         self._sent: deque[_Call] = deque()
         self._sent_identities: list[_Call] = []
-        self._pings: list[float] = []  # when those under way were sent
+        self._pings: list[float] = []  # the send times of the pings in flight
         self._is_ping_due = False
         self._probe: _Call | None = None
         self._probed_s = self._sent_s = self._received_s = self._look_s = 0.0
@@ -247,12 +252,12 @@ class Session:
         self._visit_scope: anyio.CancelScope | None = None
         self._ended: _Failure | None = None
         self._tasks: list[Task] = []
-        self._listeners: list[Any] = []  # the sending ends of channels
+        self._listeners: list[Any] = []  # the sending ends of the channels from `states`
 
     # --- for the client ---------------------------------------------------------------------------
 
     async def open(self, connect_timeout_ms: float) -> None:
-        """Begin to connect, in the caller's loop, and wait for the first connection if this session `waits`."""
+        """Start connecting in the caller's loop. If this session `waits`, wait for the first connection."""
         if self.is_started or self._ended is not None:
             raise RuntimeError("this client was used before, and a session is not opened again; call connect() again")
         self._connect_timeout_ms = min(connect_timeout_ms, _FOREVER_MS)
@@ -274,33 +279,33 @@ class Session:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the client is over for good."""
+        """Whether the client has ended permanently."""
         return self._ended is not None
 
     @property
     def failure(self) -> str:
-        """Why no server could be reached since the last connection, or else why that ended."""
+        """Why no server could be reached since the last connection, or else why that connection ended."""
         return (self.is_started and self.server is None and self._servers.troubles()) or self._loss
 
     @property
     def is_closed(self) -> bool:
-        """Whether the program has closed it, or has ended its loop. What ends with it is no cause for a warning."""
+        """Whether the program has closed the client or ended its loop. Losses that follow need no warning."""
         return self._is_closing or self.state is SessionState.CLOSED
 
     @property
     def is_worth_waiting(self) -> bool:
-        """Whether a recipe that could begin without a server should wait for one, or for the error that comes."""
+        """Whether a recipe that could start without a server should still wait for one, or for the coming error."""
         if self.waits or self.state.is_connected or self._ended is not None or not self.is_started:
             return True
         return self._loop.now() < self._opened_s + FIRST_CONNECTION_S
 
     @property
     def is_forked(self) -> bool:
-        """Whether it belongs to the process from which this one was forked."""
+        """Whether the session belongs to the parent of this forked process."""
         return self.is_started and self._pid != os.getpid()
 
     def check_home(self) -> None:
-        """Raises RuntimeError unless the caller runs in the session's process and loop."""
+        """Raise RuntimeError unless the caller runs in the session's process and loop."""
         if not self.is_started:
             raise RuntimeError(
                 "this client is not connected; write `async with connect(...) as client:`, or await open()"
@@ -314,14 +319,14 @@ class Session:
             )
 
     def spawn(self, function: Callable[[], Awaitable[object]], *, is_vital: bool = True) -> Task:
-        """A task that is cancelled when the session ends. The failure of a vital one ends the session."""
+        """Start a task that is cancelled when the session ends. If it `is_vital`, its failure ends the session."""
 
         async def run() -> None:
             _is_own_task.set(True)
             try:
                 await function()
             except Exception as error:  # noqa: BLE001
-                if is_vital:  # such as a mistake in the user's `dial`: the callers get it
+                if is_vital:  # For example, a bug in the user's `dial`. The callers get the error.
                     self._give_up(SessionState.CLOSED, partial(_same, error))
                 elif not isinstance(error, SessionLostError):
                     log().exception("a background task of the client failed")
@@ -341,18 +346,18 @@ class Session:
         connection: int | None = None,
         life: Lifetime | None = None,
     ) -> Reply:
-        """Ask, and wait for the answer, through reconnections if need be.
+        """Send a request and wait for its reply. Without a connection, wait for one first.
 
-        `on_reply(code)` runs when the answer has arrived and before anything after it is looked at. With `connection`,
-        as `connections` counts them, it is asked on no other; with `life`, in no other session. Raises
-        ConnectionLossError, SessionLostError or AuthFailedError when there will be no answer.
+        `on_reply(code)` runs when the reply arrives, before any later frame is processed. `connection`, a value of
+        `connections`, pins the request to that connection, and `life` pins it to that session. Raises
+        ConnectionLossError, SessionLostError or AuthFailedError if there will be no reply.
         """
         call = self._stand_in_line(opcode, body, on_reply, life)
         call.connection = connection
         try:
             await call.done
         except BaseException:
-            self._waiting.pop(call, None)  # cancelled before it was sent
+            self._waiting.pop(call, None)  # If it was not sent yet, it never will be.
             raise
         if call.failure is not None:
             raise call.failure()
@@ -406,7 +411,7 @@ class Session:
         release(sender)
 
     async def live(self, *, is_patient: bool = True) -> Lifetime:
-        """The present session, once there is one. From now on the deadline is enforced."""
+        """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
         if self._ended is None:
             self.check_home()
         if not self._has_terms:
@@ -423,11 +428,11 @@ class Session:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no request waits or is under way."""
+        """Whether no request is queued or in flight."""
         return not self._waiting and not self._sent
 
     async def probe(self, life: Lifetime) -> None:
-        """Make a write that changes nothing."""
+        """Send a write that changes nothing, to confirm the session with the leader."""
         await self.request(Opcode.MULTI, PROBE_BODY, life=life)
 
     @property
@@ -435,7 +440,7 @@ class Session:
         return "" if self.server is None else self.server.host
 
     async def log_in(self, credential: bytes | None) -> None:
-        """Log in by SASL. The server answers a question of its own, which it forgets with the connection."""
+        """Authenticate by SASL. The server's challenge is valid only on its connection, so the exchange is pinned."""
         connection: int | None = None
 
         def note_connection(_code: int) -> None:
@@ -451,13 +456,13 @@ class Session:
         await sasl_login.log_in(credential, ask, self.host)
 
     def add_identity(self, scheme: str, credential: bytes | None) -> None:
-        """Remember an identity that a server accepted, for the connections to come."""
+        """Remember an identity that a server has accepted, to send it on later connections."""
         if (scheme, credential) not in self._identities:
             self._identities.append((scheme, credential))
 
     def states(self) -> Any:
-        """A channel with the state now and each that follows; it ends after a final one."""
-        # Unbounded, but fed only once per connection, and connections are paced by pauses.
+        """Return a channel that yields the current state and each later one. It ends after a final state."""
+        # The channel is unbounded, but it gets few items per connection, and reconnects are paced.
         sender: Any
         if loops.wants_trio():
             import trio
@@ -473,7 +478,7 @@ class Session:
         return receiver
 
     async def wait_connected(self) -> None:
-        """Return once requests are answered; raise what `request` would if the session has ended."""
+        """Wait until the session is connected. If it has ended, raise what `request` would."""
         with self.states() as states:
             async for state in states:
                 if state.is_connected:
@@ -482,7 +487,7 @@ class Session:
         raise self._ended()
 
     async def wait_connected_in_time(self) -> None:
-        """As `wait_connected`, but raise ConnectionLossError after `connect_timeout_ms`."""
+        """Like `wait_connected`, but raise ConnectionLossError after `connect_timeout_ms`."""
         with anyio.move_on_after(self._connect_timeout_ms / 1000):
             await self.wait_connected()
             return
@@ -496,13 +501,14 @@ class Session:
         )
 
     async def close(self) -> None:
-        """End the session, on the server too if one is connected; without one it lives there until it expires.
+        """Close the session, on the server too if one is connected. Otherwise it stays there until it expires.
 
-        A server that says nothing has `CLOSE_S_MAX`: its connection may break, and the request would wait for another.
+        The wait is limited to `CLOSE_S_MAX`, because the connection may break and the request would wait for another.
         """
         self._is_closing = True
         try:
-            if self.life is not None:  # first, because the server gives the locks to others before it answers
+            # End it locally first, because the server hands the locks to others before it replies.
+            if self.life is not None:
                 self.life.end(partial(SessionLostError, "the client is closed"))
             if self.state.is_connected:
                 with anyio.move_on_after(CLOSE_S_MAX), suppress(ClientError, AuthFailedError):
@@ -511,13 +517,13 @@ class Session:
             self._end_closed()
 
     async def shut_down(self) -> None:
-        """Close in a task of its own: neither a cancellation nor Ctrl-C keeps the session open."""
-        if self.is_forked:  # the session is the parent's
+        """Close the session in a separate task, so that neither a cancellation nor Ctrl-C can leave it open."""
+        if self.is_forked:  # The session belongs to the parent process.
             return
         if not self.is_started:
             self._end_closed()
             return
-        waits_for_tasks = not _is_own_task.get()  # or it would wait for itself
+        waits_for_tasks = not _is_own_task.get()  # One of the session's own tasks would wait for itself.
 
         async def close() -> None:
             await self.close()
@@ -537,7 +543,7 @@ class Session:
         self._end(state, failure)
 
     def _end(self, state: SessionState, failure: _Failure) -> None:
-        """The client is over: every request, watch and task of it ends."""
+        """End the client permanently, with all of its requests, watches and tasks."""
         if self._ended is not None:
             return
         self._ended = failure
@@ -565,7 +571,7 @@ class Session:
         self._sent_identities.clear()
 
     def _expire(self, how: str, *, may_live: bool) -> None:
-        """The session is over; a client that renews it goes on."""
+        """Handle the end of the session. A client that renews sessions continues, and any other ends."""
         failure = partial(SessionLostError, f"session {hex_text(self.session_id)} {how}")
         if self._ended is None and not self._is_closing:
             troubles = self._servers.troubles() if may_live and self.server is None else ""
@@ -573,7 +579,7 @@ class Session:
         if not self._renews:
             self._end(SessionState.EXPIRED, failure)
             return
-        # A new session may begin at an ensemble that was set up anew.
+        # Reset the zxid, because the new session may be with an ensemble whose data was wiped.
         self._former_zxid, self.last_zxid = self.last_zxid or self._former_zxid, 0
         if may_live and self._seen_writable:
             self._abandoned = self._connect_request()
@@ -582,7 +588,7 @@ class Session:
         self._end_life(SessionState.EXPIRED, failure)
 
     def _hang_up(self, why: str) -> None:
-        """Leave the server. Nothing more is sent to it or taken from it."""
+        """Disconnect from the server. Nothing more is sent to it or accepted from it."""
         self._loss = why
         self._note_no_server()
         if self._visit_scope is not None:
@@ -594,16 +600,16 @@ class Session:
             if not self.waits:
                 release(self._timer)
 
-    # --- the clock --------------------------------------------------------------------------------
+    # --- timers -----------------------------------------------------------------------------------
 
     def heed_deadline(self) -> None:
-        """Give the session up if it is past its deadline."""
+        """Abandon the session if it is past its deadline."""
         life = self.life
         if self._renews is not None and life is not None and life.failure is None and life.now() >= life.deadline.at_s:
             self._expire(f"was given up: no server confirmed it within {self.timeout_ms} ms", may_live=True)
 
     def look_again(self) -> None:
-        """Something has changed that `_keep_time` plans by."""
+        """Wake `_run_timers` if a change has made something due earlier than it planned."""
         if self.life is not None and self._loop.now() + self._wait_s() < self._look_s - _LOOK_RELIED_ON_S:
             release(self._timer)
 
@@ -621,7 +627,7 @@ class Session:
             self._note_lateness(loop.now() - self._look_s)
 
     def _note_lateness(self, late_s: float) -> None:
-        if self._renews is not None or self._has_ping_thread:  # The server is not to blame for that silence.
+        if self._renews is not None or self._has_ping_thread:  # Our own stall does not count as the server's silence.
             self._received_s = min(self._received_s + max(late_s, 0), self._loop.now())
         if self.life is not None and late_s > self.timeout_ms / 1000 / 4 and not self._has_ping_thread:
             log().warning(
@@ -642,7 +648,7 @@ class Session:
         return max(_EARLY_S, min(times, default=now_s + _IDLE_S) - now_s)
 
     def _plans(self) -> list[tuple[float, Callable[[], None]]]:
-        """What is to be done, and when, unless something happens before."""
+        """Return the pending timers as (time, action) pairs."""
         if self.server is None or self.life is None:
             if self.waits or not self._waiting:
                 return []
@@ -655,10 +661,10 @@ class Session:
         if deadline.reliers and self.state is SessionState.CONNECTED:
             if self._probe is None or self._probe.done.done():
                 plans.append((max(deadline.written_s, self._probed_s) + probe_s, self._send_probe))
-            else:  # Another server may still save the session.
+            else:  # The probe is still unanswered. Switching servers in time may save the session.
                 leave_s = max(self._probed_s + probe_s, deadline.at_s - 2.5 * probe_s)
                 plans.append((leave_s, lambda: self._hang_up("it did not get a write through to the leader in time")))
-        # Recipes ping more often, so that a lock begins with most of the timeout before it.
+        # With recipes, ping more often, so that a new lock starts with most of the timeout left.
         ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_terms else heartbeat.ping_s
         plans.append((self._sent_s + ping_s, self._send_ping))
         return plans
@@ -700,26 +706,26 @@ class Session:
                     self._log.not_connected(self.failure)
                 await anyio.sleep(self._pause_s(failures))
         except anyio.get_cancelled_exc_class():
-            self._end_closed()  # If the loop itself cancels its tasks, nobody must wait for this one.
+            self._end_closed()  # The loop may be cancelling all its tasks. Nobody must be left waiting for this one.
             raise
 
     @property
     def _is_opening(self) -> bool:
-        """Whether `open` waits. It raises what goes wrong, so that need not be logged."""
+        """Whether `open` is still waiting. It raises any failure, so that need not be logged."""
         return self.waits and self.life is None
 
     def _pause_s(self, failures: int) -> float:
-        """Nothing between the hosts of the first round; then longer and longer, scattered so that clients spread."""
+        """Return the pause before the next attempt: none in the first round, then exponential backoff with jitter."""
         rounds = failures // len(self._servers)
         if rounds == 0:
             return 0.0
         longest = min(PAUSE_S_MAX, PAUSE_S_MIN * 2.0 ** min(rounds, 10))
         if self._renews is not None and self.life is not None and self.life.time_left_s:
-            longest = min(longest, self.life.deadline.timeout_s * MARGIN)  # a long pause could cost the session
+            longest = min(longest, self.life.deadline.timeout_s * MARGIN)  # A long pause could cost the session.
         return self._rng.uniform(longest / 2, longest)
 
     def _patience_s(self) -> float:
-        """How long one server may take to grant the session, so that the others get their turn in time."""
+        """Return how long one server may take to grant the session, so that the others are tried in time."""
         timeout_s, life = self.timeout_ms / 1000, self.life
         if life is None:
             return self._servers.patience_s(min(timeout_s, self._connect_timeout_ms / 1000), timeout_s)
@@ -728,7 +734,7 @@ class Session:
         return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
 
     async def _visit(self, server: KnownServer) -> bool:
-        """Connect to one server and stay there. False if there was no conversation; `failure` then says why."""
+        """Connect to one server and use it until it is lost. Returns False, and sets `failure`, if that fails."""
         connection: ServerConnection | None = None
         connections, address, dial = self.connections, server.address, self._servers.dialler_of(server)
         relay = None
@@ -779,9 +785,9 @@ class Session:
         return self.connections > connections
 
     async def _end_if_behind(self, dial: StreamDialler, address: Address) -> None:
-        """End a session that is past its deadline, if the server has hung up because it lacks what the client saw.
+        """End a session that is past its deadline, if the server disconnects because it is behind our last zxid.
 
-        A server whose data was wiped or restored would do so for ever, and never say that the session has expired.
+        A server whose data was wiped or restored would do so forever, and never report that the session has expired.
         """
         life, seen_zxid = self.life, self.last_zxid
         if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
@@ -791,7 +797,7 @@ class Session:
             response, _ = await shake_hands(connection, self._connect_request(seen_zxid=0))
         finally:
             await connection.aclose()
-        # Once may be chance: the server may have begun to serve between the two handshakes.
+        # Once may be a coincidence: the server may have started serving between the two handshakes.
         was_behind, self._was_behind = self._was_behind, True
         if life.failure is None and (response.timeout_ms <= 0 or was_behind):
             self._servers.note_connected()
@@ -799,13 +805,13 @@ class Session:
             self._expire(how, may_live=response.timeout_ms > 0)
 
     async def _close_abandoned(self, dial: StreamDialler, address: Address) -> None:
-        """Close the session that was given up, so that others need not wait for its ephemerals."""
+        """Close the abandoned session on the server, so that others need not wait for its ephemerals to expire."""
         if self._abandoned is None:
             return
         connection = ServerConnection(await dial(address))
         try:
             response, _ = await shake_hands(connection, self._abandoned)
-            # One attempt only: each handshake gives the session a new timeout.
+            # Try only once, because each handshake restarts the session's timeout.
             self._abandoned = None
             if response.timeout_ms > 0:
                 await sasl_login.log_in_first(connection, self._identities, address.host)
@@ -813,12 +819,12 @@ class Session:
         except ConnectionLossError:
             if not self._read_only:
                 raise
-            # A read-only server turns the old session away, and may still grant a new one.
+            # A read-only server rejects the old session, but may still grant a new one.
         finally:
             await connection.aclose()
 
     def _connect_request(self, seen_zxid: int | None = None) -> ConnectRequest:
-        # A session that only read-only servers know is nothing to come back to.
+        # A session that only read-only servers know cannot be resumed.
         known = self.session_id if self._seen_writable else 0
         password = self._password if self._seen_writable else bytes(PASSWORD_BYTES)
         zxid = self.last_zxid if seen_zxid is None else seen_zxid
@@ -838,7 +844,7 @@ class Session:
             life.deadline.note_handshake(sent_s, timeout_s)
         else:
             self.life = Lifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
-            if life is not None:  # still alive only if it was a read-only server's
+            if life is not None:  # It is still alive only if a read-only server granted it.
                 life.end(partial(SessionLostError, f"session {hex_text(life.session_id)} was a read-only server's"))
         self._log.connected(
             server, self.session_id, is_new=self.life is not life, is_read_only=bool(response.read_only)
@@ -859,7 +865,7 @@ class Session:
         except (ConnectionLossError, ProtocolError) as error:
             self._loss = str(error)
         except anyio.get_cancelled_exc_class():
-            # The loop ends and cancels all of its tasks; then nobody is left to close the session.
+            # The loop is shutting down and cancels all its tasks, so no other task can close the session.
             is_loop_ending = self.server is not None and self._ended is None
             if is_loop_ending and not connection.is_within_frame:
                 self._end_closed()
@@ -903,7 +909,7 @@ class Session:
             self._hang_up(str(error))
 
     def _preamble(self) -> bytes:
-        """What a new connection sends before any request: the client's identities and its watches."""
+        """Return the frames that a new connection sends before any request: the client's identities and watches."""
         frames = []
         for scheme, credential in self._identities:
             if scheme == sasl_login.SCHEME:
@@ -916,7 +922,7 @@ class Session:
         return b"".join(frames)
 
     def _take_waiting(self) -> bytes:
-        """Move the requests that can go now from the line to those under way; return their frames."""
+        """Move the requests that can be sent now from the queue to those in flight, and return their frames."""
         self.heed_deadline()
         if self.server is None:
             return b""
@@ -931,7 +937,7 @@ class Session:
                 call.answer(_UNIMPLEMENTED, Reader(b""))
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
                 self._waiting = dict.fromkeys((call, *calls))
-            elif not call.done.done():  # as it is when asyncio has cancelled the caller
+            elif not call.done.done():  # It is done if asyncio has cancelled the caller.
                 call.sent_s = now_s
                 (self._sent_identities if call.xid == XID_AUTH else sent).append(call)
                 frames.append(call.frame)
@@ -948,8 +954,8 @@ class Session:
     # --- receiving --------------------------------------------------------------------------------
 
     def _take_all(self, frames: list[bytes]) -> None:
-        """Frames from the server: watch events, and answers to the oldest requests."""
-        self.heed_deadline()  # first, because no answer revives a session that is past it
+        """Process frames from the server: watch events, and replies to the oldest requests in flight."""
+        self.heed_deadline()  # Check first, because no reply may revive a session that is past its deadline.
         now_s = self._received_s = self._loop.now()
         sent, asked_s, written_s = self._sent, None, None
         for frame in frames:
@@ -1023,7 +1029,7 @@ class Session:
 
 
 async def _close_on(connection: ServerConnection) -> None:
-    """Close the connection's session; no other answer matters any more."""
+    """Close the connection's session, and ignore all other replies."""
     with suppress(ConnectionLossError):
         await connection.send(jute.buffer(RequestHeader(0, Opcode.CLOSE_SESSION).encode()))
         while not any(frame.startswith(jute.int32(0)) for frame in await connection.receive()):

@@ -1,4 +1,4 @@
-"""Where a client's session stands."""
+"""The states of a client's session."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from enum import Enum
 
 
 class SessionState(Enum):
-    """After SUSPENDED the same session may be CONNECTED again; the last three are final.
+    """The state of a session. A SUSPENDED session may become CONNECTED again, and the last three states are final.
 
-    A client that renews its session is the exception: after EXPIRED it is CONNECTED again, with another session.
+    The exception is a client that renews its session: after EXPIRED it becomes CONNECTED again, with a new session.
 
         async for state in client.states():
             print("up" if state.is_connected else state.value)
@@ -24,5 +24,5 @@ class SessionState(Enum):
 
     @property
     def is_connected(self) -> bool:
-        """Requests are answered now."""
+        """Whether a server is connected and answers requests."""
         return self in (SessionState.CONNECTED, SessionState.CONNECTED_READ_ONLY)

@@ -1,4 +1,4 @@
-"""What went wrong with TLS, in words for the user: which certificate is at fault, and what would help."""
+"""Explains a TLS failure to the user: which certificate is at fault, and how to fix it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _FLAWS: Final = {
         _FOR_ANOTHER, "the server's certificate is for another name: connect by a name that the certificate lists"
     ),
 }
-"""By OpenSSL's numbers of what is wrong with a certificate."""
+"""Messages by OpenSSL's verify code."""
 
 _WANTED: Final = "the server wants to be shown a certificate: give one, with its key"
 _REFUSED: Final = "the server does not accept our certificate: give one of an authority that it trusts"
@@ -35,17 +35,17 @@ _REASONS: Final = {
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": _REFUSED,
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has expired: give a new one",
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was revoked: give a new one",
-    # Before TLS 1.3 this alert stands for all that may be missing, a certificate among it.
+    # Before TLS 1.3, this alert covers anything that may be missing, including a certificate.
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "the server wants to be shown a certificate, or has no cipher in common with us",
     "TLSV1_ALERT_PROTOCOL_VERSION": "the server and this client have no version of TLS in common",
     "UNSUPPORTED_PROTOCOL": "the server and this client have no version of TLS in common",
     "WRONG_VERSION_NUMBER": _NOT_SPOKEN,
 }
-"""By OpenSSL's names, most of them of what the other side has said."""
+"""Messages by OpenSSL's reason name. Most of these are alerts from the server."""
 
 
 def of(error: BaseException) -> str | None:
-    """The TLS problem that an error or its cause shows; None where TLS is not to blame."""
+    """Return a message for the TLS problem in an error or its causes, or None if there is none."""
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
         cause = cause.__cause__

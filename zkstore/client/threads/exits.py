@@ -1,4 +1,4 @@
-"""The ways in which a Python process ends in order. Not all of them run `atexit`."""
+"""Registers a function for each way in which a Python process exits normally. Not all of them run `atexit`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zkstore.client.threads import green
 
 
 def call_at_exit(function: Callable[[], None]) -> None:
-    """Call `function` after the program's threads, and after the exit handlers that it registers from now on."""
+    """Call `function` at exit, after the program's threads and after any exit handlers that are registered later."""
     atexit.register(function)
     if not green.may_start_daemons():  # Python would wait for the client's thread before it runs `atexit`.
         threading._register_atexit(_after_other_threads, function)  # type: ignore[attr-defined]
@@ -20,25 +20,26 @@ def call_at_exit(function: Callable[[], None]) -> None:
 
 @cache
 def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
-    """The same in a worker of Celery's prefork pool or of multiprocessing; once for each process."""
+    """Like `call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. It registers once per pid."""
     signals, billiard = sys.modules.get("celery.signals"), sys.modules.get("billiard.process")
-    # Only in the worker, so that it comes after the handlers that the program has connected at import.
+    # Connect only in the worker, so that this runs after the handlers that the program connected at import.
     if signals is not None and billiard is not None and billiard.current_process().name != "MainProcess":
         signals.worker_process_shutdown.connect(lambda **_: function(), weak=False)
     if (util := sys.modules.get("multiprocessing.util")) is None:
         return
 
     def register(_: object = None) -> None:
-        util.Finalize(None, partial(_after_other_threads, function), exitpriority=-1000)  # after the program's own
+        # after the program's own finalizers
+        util.Finalize(None, partial(_after_other_threads, function), exitpriority=-1000)
 
     if sys.modules["multiprocessing.process"].parent_process() is not None:
         register()
-    else:  # This may be a worker that still imports the program. It forgets its finalizers after that.
+    else:  # This may be a worker that is still importing the program. It clears its finalizers after that.
         util.register_after_fork(function, register)
 
 
 def _after_other_threads(function: Callable[[], None]) -> None:
-    """For an exit that comes before Python has waited for the program's threads, which may still use a client."""
+    """Call `function` once the program's non-daemon threads have ended, because they may still use a client."""
 
     def others() -> list[threading.Thread]:
         ours = threading.main_thread(), threading.current_thread()

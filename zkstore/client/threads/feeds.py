@@ -1,4 +1,4 @@
-"""Events, states and changes for threads: taken one by one, or handed to a callback."""
+"""Delivers events, states and changes to threads, either by iteration or to a callback."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ log = logging.getLogger("zkstore.client")
 
 
 class BlockingFeed(ABC, Generic[T]):
-    """Items in order: `for item in feed`, or `feed.receive()`. A `with` block closes it."""
+    """A blocking stream of items: use `for item in feed`, or `feed.receive()`. A `with` block closes it."""
 
     @abstractmethod
     def receive(self, timeout_ms: float | None = None) -> T:
-        """The next item. Raises TimeoutError, which loses no item; EOFError after the last; or what ended the feed."""
+        """Return the next item. Raises TimeoutError (no item is lost), EOFError at the end, or what ended the feed."""
 
     @abstractmethod
     def close(self) -> None:
-        """Take no more items. A thread that waits for one stops waiting."""
+        """Stop accepting items, and wake any thread that waits for one."""
 
     def __iter__(self) -> Self:
         return self
@@ -60,13 +60,13 @@ class BlockingFeed(ABC, Generic[T]):
 
 
 class BlockingWatch(BlockingFeed[WatchEvent]):
-    """A `Watch` for threads. You may give one to any number of reads.
+    """A `Watch` for threads. You may pass one to any number of reads.
 
         watch = BlockingWatch()
         client.get("/config", watch=watch)
         event = watch.receive(timeout_ms=5000)
 
-    With a `callback`, a thread calls that for one event after the other. The callback may use the client, and its
+    With a `callback`, a background thread calls it for each event in turn. The callback may use the client, and its
     errors are logged. A watch ends with its session; `client.states()` tells you when to set it again.
     """
 
@@ -84,10 +84,11 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
 
     @staticmethod
     def bind(watch: object, loop: LoopThread) -> None:
-        """For the client: check the argument `watch`, and let it know whose events it gets."""
+        """For the client: validate the argument `watch`, and attach it to the loop that delivers its events."""
         if not isinstance(watch, BlockingWatch):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
-        if watch._loop is not None and watch._loop.is_inherited:  # The parent's thread may have been in the callback.
+        # The parent's thread may have been in the callback at the fork.
+        if watch._loop is not None and watch._loop.is_inherited:
             watch._events, watch._came, watch._calling = deque(), ThreadBell(), Mutex()
         watch._loop, watch._reference = loop, loop.reference()
         loop.watches.add(watch)
@@ -112,7 +113,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._came.ring()
 
     def put(self, event: WatchEvent) -> None:
-        """For the client: one more event."""
+        """For the client: add an event."""
         if self.closed:
             return
         if len(self._events) >= WATCH_EVENTS_MAX:
@@ -120,7 +121,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             return
         self._events.append(event)
         self._came.ring()
-        # The thread lives only while events wait, so a watch that has fired leaves none behind.
+        # The thread lives only while events are pending, so a watch that has fired leaves no thread behind.
         if self._callback is not None and self._calling.try_acquire():
             try:
                 in_thread(self._call_back)
@@ -129,7 +130,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
                 log.exception("no thread could be started for %r; the next event tries again", self._callback)
 
     def fail(self, error: ClientError) -> None:
-        """For the client: no more events, because of `error`."""
+        """For the client: end the watch with `error`."""
         if not self.closed:
             self._end = error
             self.close()
@@ -148,7 +149,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
 
 
 class BlockingIterator(BlockingFeed[T]):
-    """An async iterator for threads, such as `client.states()` or `mirror.changes()`."""
+    """A blocking wrapper for an async iterator, such as `client.states()` or `mirror.changes()`."""
 
     def __init__(self, loop: LoopThread, items: AsyncIterable[T]) -> None:
         self._loop = loop
@@ -175,7 +176,7 @@ class BlockingIterator(BlockingFeed[T]):
     def _take(self, deadline: float | None) -> T:
         if self._taken and not self._is_closed:
             return self._taken.popleft()
-        # A timeout leaves the job for the next call: to cancel it would end a generator.
+        # After a timeout the job is kept for the next call, because cancelling it would end a generator.
         job = self._next
         if job is None:
             job = LoopJob(self._next_items)
@@ -185,7 +186,7 @@ class BlockingIterator(BlockingFeed[T]):
             self._loop.cancel(job)
             raise EOFError(_ENDED)
         if not job.done.wait(deadline):
-            # The loop gets one turn, so that a timeout of 0 finds an item that is there.
+            # Let the loop run briefly, so that a timeout of 0 finds an item that is ready.
             with time_limit(CLEAN_UP_S_MAX * 1000):
                 self._loop.look(bool)
                 self._loop.look(bool)
@@ -208,14 +209,14 @@ class BlockingIterator(BlockingFeed[T]):
             if job is not None and job.task is not None:
                 job.task.cancel()
                 await asyncio.wait([job.task])
-            if aclose := getattr(self._items, "aclose", None):  # A reader that stays open may hold a mirror back.
+            if aclose := getattr(self._items, "aclose", None):  # An open reader may hold a mirror back.
                 await aclose()
 
         if not self._loop.is_inherited:
             self._loop.start(LoopJob(in_loop))
 
     def on_each(self, callback: Callable[[T], object]) -> Self:
-        """Call `callback` with each item, in a thread of its own, until the items end or you call `close()`.
+        """Call `callback` with each item, in a background thread, until the items end or you call `close()`.
 
             client.states().on_each(print)
 

@@ -1,9 +1,8 @@
-"""gevent and eventlet, whose threads are greenlets that take turns in a hub, all in one native thread.
+"""Supports gevent and eventlet, whose threads are greenlets that a hub schedules in one native thread.
 
-The client's loop runs in a native thread there too. So it pings while a greenlet blocks the hub, and the program sees
-no running asyncio loop. That thread uses nothing that is patched, and it reaches greenlets only by `Hub.soon`.
-
-Neither library is imported here, and each call looks again: a program may patch before or after it opens a client.
+The client's loop runs in a native thread there too. So it pings even while a greenlet blocks the hub, and the program
+sees no running asyncio loop. That thread uses nothing that is monkey-patched, and reaches greenlets only by `Hub.soon`.
+Neither library is imported here. Each call checks again, since a program may patch before or after it opens a client.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ def _is_patched_by_eventlet(module: str) -> bool:
 
 
 def is_patched(module: str) -> bool:
-    """Whether `_thread`, `socket` or `select` is monkey-patched."""
+    """Return whether `module` (`_thread`, `socket` or `select`) is monkey-patched."""
     return _is_patched_by_gevent(module) or _is_patched_by_eventlet(module)
 
 
 def original(module: str, name: str) -> Any:
-    """What `name` in one of those modules is without the patch. Raises AttributeError."""
+    """Return the unpatched attribute `name` of one of those modules. Raises AttributeError."""
     if _is_patched_by_gevent(module):
         return _modules["gevent.monkey"].get_original(module, name)
     if _is_patched_by_eventlet(module):
@@ -44,7 +43,7 @@ def original(module: str, name: str) -> Any:
 
 
 class Hub(ABC):
-    """The hub of one native thread, in one process."""
+    """A common interface to the gevent or eventlet hub of one native thread, in one process."""
 
     def __init__(self, hub: Any) -> None:
         self.hub = hub
@@ -52,7 +51,7 @@ class Hub(ABC):
         self._due: deque[Callable[[], object]] = deque()
 
     def soon(self, function: Callable[[], object]) -> None:
-        """From any thread: have the hub call a function that does not wait."""
+        """Schedule a non-blocking function in the hub. Any thread may call this."""
         self._due.append(function)
         self._wake()
 
@@ -65,11 +64,11 @@ class Hub(ABC):
 
     @abstractmethod
     def spawn(self, function: Callable[[], object]) -> None:
-        """In the hub's thread: start a greenlet."""
+        """Start a greenlet. Call this only in the hub's thread."""
 
     @abstractmethod
     def event(self) -> Any:
-        """An event for greenlets, with `set()` and `wait(timeout_s)`."""
+        """Return an event for greenlets, with `set()` and `wait(timeout_s)`."""
 
 
 class _GeventHub(Hub):
@@ -103,7 +102,7 @@ class _EventletHub(Hub):
             self._writer.send(b"\0")
 
     def _read(self, _: int) -> None:
-        if self.pid == os.getpid():  # A forked child must leave the parent its bytes.
+        if self.pid == os.getpid():  # A forked child must not consume the parent's wake-up bytes.
             with suppress(BlockingIOError):
                 self._reader.recv(4096)
             self._call_due()
@@ -116,7 +115,7 @@ class _EventletHub(Hub):
 
 
 def current_hub() -> Hub | None:
-    """The hub in which the caller has to wait. None where there is no other greenlet to run, or none may."""
+    """Return the hub in which the caller must wait, or None if it has no hub or cannot switch greenlets."""
     if "greenlet" not in _modules:
         return None
     kind: type[Hub]
@@ -130,7 +129,8 @@ def current_hub() -> Hub | None:
         kind = _EventletHub
     else:
         return None
-    if _modules["greenlet"].getcurrent() is getattr(hub, "greenlet", hub):  # as in a signal handler
+    # The caller is the hub itself, as in a signal handler.
+    if _modules["greenlet"].getcurrent() is getattr(hub, "greenlet", hub):
         return None
     ours: Hub | None = getattr(hub, "_zkstore", None)
     if ours is None or ours.pid != os.getpid():
@@ -140,12 +140,12 @@ def current_hub() -> Hub | None:
 
 class _Thread(threading.Thread):
     def _delete(self) -> None:
-        with suppress(KeyError):  # A patch that came while the thread ran has changed its ident.
+        with suppress(KeyError):  # Monkey-patching while the thread ran has changed its ident.
             super()._delete()  # type: ignore[misc]
 
 
 def start_native_thread(function: Callable[[], object], name: str) -> threading.Thread | None:
-    """Start a thread that does not keep the program from exiting. `threading` knows it unless that is patched."""
+    """Start a native thread that does not block exit. Returns its Thread, or None if `threading` is patched."""
     if is_patched("_thread"):
         original("_thread", "start_new_thread")(function, ())
         return None
@@ -155,5 +155,5 @@ def start_native_thread(function: Callable[[], object], name: str) -> threading.
 
 
 def may_start_daemons() -> bool:
-    """An isolated subinterpreter may not."""
+    """Return whether daemon threads are allowed. An isolated subinterpreter forbids them."""
     return bool(getattr(_modules["_thread"], "daemon_threads_allowed", lambda: True)())

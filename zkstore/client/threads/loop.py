@@ -1,4 +1,4 @@
-"""The thread in which a blocking client lives, and how other threads hand it work and wait for the result."""
+"""The background thread that runs a blocking client's event loop, and how other threads submit work to it."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
 """How long a thread that gives up, or a program that exits, waits for the loop to clean up."""
 
 _TURN_S: Final = 1.0
-"""How long the loop has for what asks no server, even when the caller's time limit has passed."""
+"""The minimum time that the loop gets for a call that needs no server, even if the caller's time limit has passed."""
 
 _LATE_S: Final = 0.1
-"""How long a thread whose time limit has passed still waits for the loop to take its attempt back."""
+"""How long a thread whose time limit has passed still waits for the loop to cancel its attempt."""
 
 _CLOSED: Final = "the client is closed"
 
@@ -47,7 +47,7 @@ T = TypeVar("T")
 log = logging.getLogger("zkstore.client")
 
 _running: set[LoopThread] = set()
-"""A forked child keeps its parent's here for good: collecting their tasks would run clean-up on the parent's socket."""
+"""A forked child keeps its parent's loops forever: collecting their tasks would run clean-up on the parent's socket."""
 
 
 def _clean_up_deadline() -> float:
@@ -55,7 +55,7 @@ def _clean_up_deadline() -> float:
 
 
 class ParentsLockError(LockLostError, RuntimeError):
-    """A forked child acts as if it held a lock of its parent's."""
+    """A forked child has used a lock that its parent holds."""
 
     def __init__(self, message: str = "") -> None:
         super().__init__(message or "this lock was taken before a fork, so the parent process holds it, not this one")
@@ -67,7 +67,7 @@ class LoopJob(Generic[T]):
     __slots__ = ("_error", "_function", "_latches", "_traceback", "_value", "done", "task")
 
     def __init__(self, function: Callable[[], Awaitable[T]], *latches: ThreadLatch) -> None:
-        """`latches` are those that the function would set; they are set too if it does not get that far."""
+        """`latches` are those that the function would set. They are also set if the job is rejected."""
         self._function = function
         self._latches = latches
         self._error: BaseException | None = None
@@ -92,22 +92,22 @@ class LoopJob(Generic[T]):
 
     def result(self) -> T:
         if self._error is not None:
-            raise self._error.with_traceback(self._traceback)  # or it would grow each time
+            raise self._error.with_traceback(self._traceback)  # Otherwise the traceback would grow with each call.
         return self._value
 
 
 class Reference:
-    """All that may still need a client holds this. The client closes when nobody does."""
+    """A token held by everything that may still need a client. The client closes when it is garbage-collected."""
 
 
 class LoopThread:
-    """An asyncio loop in a daemon thread. It runs no code of the user's, so it pings however busy the program is.
+    """An asyncio loop in a daemon thread. It runs no user code, so it pings however busy the program is.
 
     Attributes:
-        end: why calls fail once the thread has ended.
-        watches: they fail if the thread dies.
-        followers: the callbacks of `on_each` that still get items.
-        opened_at_s: when it began to connect, by `monotonic`.
+        end: the error message for calls that are made after the thread has ended.
+        watches: the watches to fail if the thread dies.
+        followers: the callbacks of `on_each` that still receive items.
+        opened_at_s: the `monotonic` time at which it began to connect.
     """
 
     def __init__(self, client: Client) -> None:
@@ -116,7 +116,7 @@ class LoopThread:
         self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
         self.followers: list[Callable[..., object]] = []
         self.opened_at_s = 0.0
-        self._pid = 0  # while the thread runs
+        self._pid = 0  # set while the thread runs
         self._loop: PrivateLoop | None = None
         self._thread: threading.Thread | None = None
         self._waiting: deque[LoopJob[Any]] = deque()
@@ -129,7 +129,7 @@ class LoopThread:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether the thread stayed behind in the parent of this process. Some forks run no hooks, as uWSGI's."""
+        """Whether this process is a fork, and the thread stayed in the parent. Some forks, as uWSGI's, run no hooks."""
         return self._pid != 0 and self._pid != os.getpid()
 
     @property
@@ -146,7 +146,7 @@ class LoopThread:
             self._reference = weakref.ref(reference, lambda _: self.soon(self._close_dropped))
         return reference
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def open(self, manager: AbstractAsyncContextManager[Any], deadline: float | None) -> None:
         """Start the thread and enter `manager` in it. The thread ends when that block does."""
@@ -170,7 +170,7 @@ class LoopThread:
             raise
 
     def close(self) -> None:
-        """Leave the block and let the thread end. This never waits long."""
+        """Leave the block and let the thread end. This waits at most `CLEAN_UP_S_MAX`."""
         if self._root is not None:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
             if not self.is_own_thread and not self.is_inherited:
@@ -193,7 +193,8 @@ class LoopThread:
             with asyncio.Runner(loop_factory=lambda: loop) as runner:
                 try:
                     runner.run(self._serve(root))
-                except BaseException as error:  # before the runner cancels the jobs, so that they tell why
+                # Record the cause before the runner cancels the jobs, so that they report it.
+                except BaseException as error:
                     self.end = f"the client's thread has died of {error!r}; call connect_blocking() again"
                     raise
         except BaseException:
@@ -216,7 +217,7 @@ class LoopThread:
         self._is_ended = True
         self.begin_jobs()
         if tasks := [job.task for job in self._jobs if job.task is not None]:
-            # The end of the session ends most of them, each with its own error. The runner cancels the others.
+            # The end of the session fails most of them, each with its own error. The runner cancels the others.
             await asyncio.wait(tasks, timeout=0.1)
 
     # --- work -------------------------------------------------------------------------------------
@@ -226,7 +227,7 @@ class LoopThread:
         return self._run_job(LoopJob(function), deadline_in(None)).result()
 
     def look(self, function: Callable[[], T]) -> T:
-        """Run a function that does not wait, between two steps of the loop; here if the loop does not run."""
+        """Run a non-blocking function between two steps of the loop, or in this thread if the loop is not running."""
 
         async def in_loop() -> T:
             return function()
@@ -254,7 +255,7 @@ class LoopThread:
         return job
 
     def start(self, job: LoopJob[Any]) -> None:
-        """Hand a job to the loop. No lock is taken, so a signal handler may use the client too."""
+        """Submit a job to the loop. This takes no lock, so a signal handler may use the client too."""
         self.check_caller()
         if "greenlet" in sys.modules:
             self._note_hub()
@@ -269,7 +270,7 @@ class LoopThread:
         assert self._loop is not None
         if self._loop.hub is None and green.is_patched("_thread") and (hub := green.current_hub()) is not None:
             self._loop.use_hub(hub)
-            # Or gevent would take a program that only waits for a callback for one that hangs.
+            # Otherwise gevent would think that a program which only waits for a callback is deadlocked.
             hub.spawn(partial(self._gone.wait, None))
 
     def check_process(self) -> None:
@@ -287,20 +288,20 @@ class LoopThread:
         def in_loop() -> None:
             self.begin_jobs()  # Ctrl-C may have come before `start` woke the loop.
             if job.task is not None:
-                # After its first step, or it would never get to say that it is done.
+                # Cancel it after its first step, or it would never report that it is done.
                 job.task.get_loop().call_soon(job.task.cancel)
 
         self.soon(in_loop)
 
     def soon(self, function: Callable[[], object]) -> None:
-        """Have the loop call a function, unless it has ended."""
+        """Schedule a function in the loop, unless the loop has ended."""
         if self._loop is not None and not self.is_inherited:
             with suppress(RuntimeError):
-                # The caller's context could tell anyio that trio is running.
+                # Use an empty context, because the caller's could tell anyio that trio is running.
                 self._loop.call_soon_threadsafe(function, context=Context())
 
     def begin_jobs(self) -> None:
-        """In the loop: make a task of each job that waits. After the loop's end, in any thread: refuse them."""
+        """Start a task for each submitted job, in the loop. Once the loop has ended, reject them, in any thread."""
         assert self._loop is not None
         self._is_woken = False
         with suppress(IndexError):
@@ -309,7 +310,7 @@ class LoopThread:
                 if self._is_ended:
                     job.refuse(self.end)
                 else:
-                    self._jobs.add(job)  # asyncio holds its tasks only weakly
+                    self._jobs.add(job)  # asyncio keeps only weak references to its tasks.
                     job.task = self._loop.create_task(self._do(job))
 
     async def _do(self, job: LoopJob[Any]) -> None:
@@ -318,16 +319,16 @@ class LoopThread:
 
 
 class OpenBlock(Generic[T]):
-    """An `async with` that a task holds open for a thread. A cancel scope must be left by the task that entered it.
+    """An `async with` block that a task holds open for a thread, since one task must enter and exit a cancel scope.
 
     Attributes:
         settled: set once the block is entered, or never will be.
-        body_over: set once the block's body has ended, also when the manager cancelled it, as a lost lock does.
-        unattended: its name for the log, once no thread waits to hear that entering has failed.
+        body_over: set once the block's body has ended, also if the manager cancelled it, as a lost lock does.
+        unattended: its name for the log. It is set once no thread waits to learn that entering has failed.
     """
 
     def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T], *, keeps_client: bool = True) -> None:
-        """With `keeps_client`, the client stays open for this block though the program has dropped both."""
+        """With `keeps_client`, this block keeps the client open even if the program has dropped both."""
         self.loop = loop
         self.is_entered = self.is_leaving = False
         self.unattended = ""
@@ -343,31 +344,31 @@ class OpenBlock(Generic[T]):
         self._job = LoopJob(self._hold, self.settled, self.body_over)
 
     def begin(self) -> None:
-        """Enter the block without waiting for it."""
+        """Start entering the block, without waiting."""
         self.loop.start(self._job)
 
     def enter(self, deadline: float | None) -> T:
-        """Wait until the block is entered. If this raises, the caller has to `give_up`."""
+        """Wait until the block is entered. If this raises, the caller must call `give_up`."""
         self.begin()
         if not self.settled.wait(deadline):
             raise TimeoutError("the time limit passed while waiting")
         return self.value()
 
     def value(self) -> T:
-        """Once it is settled: what `as` gets. Raises what entering has raised."""
+        """Return the value for `as` once the block is settled, or raise the error from entering it."""
         if not self.is_entered:
             self._job.done.wait(None)
             self._job.result()
         return self._value
 
     async def wait_entered(self) -> None:
-        """For the loop's other tasks. Raises what entering has raised."""
+        """Wait, in another task of the loop, until the block is entered. Raises the error from entering it."""
         await self._settled.wait()
         if not self.is_entered:
             self._job.result()
 
     def leave(self, *, is_failed: bool) -> None:
-        """End the body, and raise what the block raises. If the thread's body `is_failed`, its error matters more."""
+        """Exit the block and raise its error, unless the thread's body `is_failed`: that error takes precedence."""
         if self.loop.is_inherited:
             if not is_failed:
                 raise ParentsLockError
@@ -379,7 +380,7 @@ class OpenBlock(Generic[T]):
             self._job.result()
 
     def give_up(self) -> None:
-        """Leave nothing of an attempt to enter. Past the time limit, the loop finishes that on its own."""
+        """Cancel an attempt to enter. If the time limit passes, the loop finishes the clean-up on its own."""
         self.ask_to_leave(is_failed=True)
         if not self.loop.is_inherited:
             self._job.done.wait(_clean_up_deadline())

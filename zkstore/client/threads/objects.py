@@ -1,4 +1,4 @@
-"""`connect_blocking`, and the blocking twin of each class that a client hands out."""
+"""`connect_blocking`, and the blocking wrapper for each class that a client returns."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None
 class BlockingTransaction(Twin[Transaction]):
     """A `Transaction` for threads: `with client.transaction() as both: both.delete("/old").create("/new")`."""
 
-    _may_move = False  # It would lose the writes that it has.
+    _may_move = False  # Recreating it after a fork would lose its pending writes.
 
     __len__ = asks(Transaction.__len__)
     create = chains(Transaction.create)
@@ -115,7 +115,7 @@ class BlockingHistory(Twin[History]):
 
 
 class BlockingHeld(Twin[Held]):
-    """A `Held` for threads. A thread cannot be cancelled, so it goes on when its lock is lost, until it asks.
+    """A `Held` for threads. A thread cannot be cancelled, so it keeps running after a loss until it checks.
 
     with client.lock("/locks/report") as held:
         for row in rows:
@@ -143,16 +143,16 @@ class BlockingHeld(Twin[Held]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lock was lost before you released it. It looks at the clock, so it is right after a pause too."""
+        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
         return self._home.is_inherited or self._object.is_lost
 
     @property
     def time_left_s(self) -> float:
-        """For how long the lock is yours if no server answers again; 0 once it is lost or released."""
+        """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
         return 0.0 if self._home.is_inherited else self._object.time_left_s
 
     def check(self) -> None:
-        """Raise LockLostError unless you still hold the lock. It asks no server, so call it before each step."""
+        """Raise LockLostError unless you still hold the lock. It sends no request, so call it before each step."""
         self._inner.check()
 
     def wait_lost(self, timeout_ms: float | None = None) -> bool:
@@ -169,7 +169,7 @@ class BlockingHeld(Twin[Held]):
         return False
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Call `callback` in a thread of its own if the lock is lost, or has been. Its error is logged.
+        """Call `callback` in a background thread when the lock is lost, or now if it is. An exception is logged.
 
         held.on_lost(process.terminate)
         """
@@ -185,12 +185,12 @@ class BlockingHeld(Twin[Held]):
 
 
 class BlockingLock(BlockTwin[Lock]):
-    """A `Lock` for threads. Each thread that enters it waits for a turn of its own.
+    """A `Lock` for threads. Each thread that enters it waits for its own turn.
 
         with client.lock("/locks/report", timeout_ms=5000) as held:
             held.transaction().set("/report", data)
 
-    If the lock was lost meanwhile, the end of the block raises LockLostError. Another error of the body stays as it is.
+    If the lock was lost meanwhile, the end of the block raises LockLostError, unless the body raised another error.
     """
 
     path = Shown[str]()
@@ -211,7 +211,7 @@ class BlockingLock(BlockTwin[Lock]):
     def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> BlockingHeld | None: ...
 
     def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> BlockingHeld | None:
-        """Take the lock until `release`, for code that cannot be one block.
+        """Take the lock until `release`, for code that does not fit into one block.
 
             held = lock.acquire(timeout_ms=5000)
             try:
@@ -219,7 +219,7 @@ class BlockingLock(BlockTwin[Lock]):
             finally:
                 lock.release()
 
-        Raises LockTimeoutError after `timeout_ms`, which by default is the lock's. With `blocking=False` it tries once,
+        Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's. With `blocking=False` it tries once,
         and returns None instead.
         """
         lock = self._inner
@@ -251,10 +251,11 @@ class BlockingLock(BlockTwin[Lock]):
 
 
 def _current_owner() -> object:
-    """Who would wait for itself if it took its lock again.
+    """Return the identity that is used to detect a caller that takes its own lock again.
 
-    A pool's thread may take a lock for one request and go on to serve another, as with FastAPI's dependencies; each
-    has a context of its own. The main thread and an event loop's have many contexts, which cannot wait for each other.
+    A pool's thread may take a lock for one request and then serve another, as with FastAPI's dependencies, so there
+    each context is an owner. The main thread and an event loop's thread also have many contexts, but those cannot wait
+    for each other, so there the thread is the owner.
     """
     thread = threading.get_ident()
     if (thread == threading.main_thread().ident or loops.running()) and green.current_hub() is None:
@@ -277,9 +278,10 @@ class BlockingElection(BlockingLock):
     leader = waits(Election.leader)
 
     def run(self, function: Callable[[BlockingHeld], T]) -> T:
-        """Call `function(held)` in this thread each time you come to lead; return what it returns while you lead.
+        """Call `function(held)` in this thread each time you become the leader. Returns its result if you still lead.
 
-        When the lead is lost, `function` has to end, as it does by `held.check()`. Then you stand for election again.
+        If the leadership is lost, `function` must end, for example by calling `held.check()`. Then you rejoin the
+        election.
         """
         check_callback(function)
         while True:
@@ -293,7 +295,7 @@ class BlockingElection(BlockingLock):
 
 
 class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
-    """A `Mirror` for threads. It may move on between two look-ups; `snapshot()` and `items()` are of one moment.
+    """A `Mirror` for threads. It may change between two look-ups, but `snapshot()` and `items()` are consistent.
 
     with client.mirror("/services") as services:
         services.changes().on_each(print)
@@ -315,7 +317,7 @@ class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
         return self._object.snapshot()
 
     def _read(self, read: Callable[[Mapping[str, Znode]], T]) -> T:
-        """Read in this thread. Only if the loop is in the middle of a txn, read again after that."""
+        """Read in this thread. If the loop updates the copy at the same time, read again in the loop."""
         if self._is_standing_in():
             return read(self._stand_in)
         mirror = self._object
@@ -370,7 +372,7 @@ class BlockingAnnouncement(OwnBlockTwin[Announcement]):
 
 
 class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
-    """A group or a service for threads. It may move on between two look-ups; `items()` is of one moment."""
+    """A group or a service for threads. It may change between two look-ups, but `items()` is consistent."""
 
     path = Shown[str]()
     is_behind = Shown[bool]()
@@ -386,7 +388,7 @@ class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
         return self._object._now()
 
     def _now(self) -> dict[str, T]:
-        """The members. The loop's thread works them out once after each change."""
+        """Return the members. The loop's thread computes them once after each change."""
         if self._is_standing_in():
             return self._stand_in
         mirror, known = self._object._mirror, self._known
@@ -424,11 +426,11 @@ class BlockingGroup(BlockingMembers[bytes]):
 
 
 class BlockingLiveService(BlockingMembers[Instance]):
-    """A `Service` for threads: `with client.discover("/services/api") as api: print(api.instances)`."""
+    """A `LiveService` for threads: `with client.discover("/services/api") as api: print(api.instances)`."""
 
     @property
     def instances(self) -> list[Instance]:
-        """The instances of this moment, in the order of their names."""
+        """The current instances, sorted by name."""
         return list(self._now().values())
 
 
@@ -453,7 +455,7 @@ class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
 
     @property
     def value(self) -> T:
-        """The last good value; reading it asks no server. Do not change it in place: use `update`."""
+        """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
         if self._is_standing_in():
             return self._stand_in
         return self._content() if self._block is not None else self._home.look(lambda: self._object.value)
@@ -476,7 +478,7 @@ class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
 
 
 class BlockingQueueItem(BlockingHeld):
-    """A `QueueItem` for threads. The thread goes on when its claim is lost, but cannot finish the item."""
+    """A `QueueItem` for threads. The thread keeps running if its claim is lost, but cannot finish the item."""
 
     id = Shown[str]()
     data = Shown[bytes]()
@@ -540,7 +542,7 @@ class BlockingDoubleBarrier(Twin[DoubleBarrier]):
         if kind is None:
             self.leave()
         else:
-            with suppress(SessionLostError, TimeoutError):  # The body's error matters more.
+            with suppress(SessionLostError, TimeoutError):  # The body's error takes precedence.
                 self.abandon()
 
 
@@ -552,10 +554,11 @@ class BlockingPartitioner(Twin[Partitioner]):
     partitions = Shown[tuple[str | int, ...]]()
 
     def run(self, function: Callable[[Any, BlockingHeld], object]) -> NoReturn:
-        """Be a member, and call `function(partition, held)` in a thread of its own for each partition that you hold.
+        """Be a member, and call `function(partition, held)` in a separate thread for each partition that you hold.
 
-        When a partition is to move, `held` counts as lost. `function` has to end then, as it does by `held.check()` or
-        `held.wait_lost()`; the next member waits for that. `run` ends by an error, Ctrl-C, a time limit or `close()`.
+        When a partition is reassigned, `held` counts as lost. `function` must then end, for example after
+        `held.check()` or `held.wait_lost()`, and the next member waits for that. `run` ends only by an error, Ctrl-C, a
+        time limit or `close()`.
         """
         check_callback(function)
 
@@ -592,9 +595,9 @@ class BlockingPartitioner(Twin[Partitioner]):
 
 
 class BlockingClient(Twin[Client]):
-    """A `Client` for threads, made by `connect_blocking`. Any number of threads may use it at once.
+    """A `Client` for threads, created by `connect_blocking`. Any number of threads may use it at once.
 
-    While there is no connection, calls wait; bound that with `time_limit`.
+    While there is no connection, calls wait; use `time_limit` to limit that.
     """
 
     _connect: Callable[..., Client]
@@ -611,14 +614,14 @@ class BlockingClient(Twin[Client]):
         """Connect, as `with` does. Raises ConnectionLossError or AuthFailedError, unless you gave `wait=False`."""
         if not (self._home.is_inherited or self._is_opened_by_fork):
             self._home.open(self._object, deadline_in(None))
-        elif self._inner._session.waits:  # as in a hook that runs in each worker
+        elif self._inner._session.waits:  # For example, a hook calls `open` in each forked worker.
             self._call(self._inner._session.wait_connected_in_time)
         return self
 
     def close(self) -> None:
-        """End the session and the client's thread; later calls raise SessionLostError. The program's exit does it too.
+        """Close the session and stop the client's thread. Later calls raise SessionLostError.
 
-        In a forked child it ends only the child's session.
+        This also happens when the program exits. In a forked child it closes only the child's session.
         """
         self._home.close()
 
@@ -652,7 +655,8 @@ class BlockingClient(Twin[Client]):
                 return function(*args)
             except MAY_PASS as error:
                 pause_s = retries.pause_s(error, has_client_ended=self._inner._session.has_ended)
-            self._call(partial(anyio.sleep, pause_s))  # in the loop, so that a time limit or `close` ends it
+            # Sleep in the loop, so that a time limit or `close` interrupts it.
+            self._call(partial(anyio.sleep, pause_s))
 
     state = Shown[SessionState]()
     acl = Shown[tuple[Acl, ...]]()
@@ -721,14 +725,14 @@ class BlockingClient(Twin[Client]):
     def add_watch(
         self, path: str, mode: AddWatchMode = AddWatchMode.PERSISTENT, *, watch: BlockingWatch | None = None
     ) -> BlockingWatch:
-        """Hear of every change of `path` (and, recursive, of all below it); see `Client.add_watch`."""
+        """Watch `path`, or its whole subtree in recursive mode, for every change; see `Client.add_watch`."""
         watch = BlockingWatch() if watch is None else watch
         self._add_watch(path, mode, watch=watch)  # type: ignore[arg-type]  # It only needs an EventReceiver.
         return watch
 
     @property
     def history(self) -> BlockingHistory:
-        """What the ensemble tells of the past."""
+        """Queries of the server's history; see `History`."""
         return self._give(BlockingHistory, lambda: self._inner.history)
 
 
@@ -751,14 +755,14 @@ def connect_blocking(
     acl: Sequence[Acl] | None = None,
     wait: bool = True,
 ) -> BlockingClient:
-    """A client for threads, with the arguments of `connect`. Use it by `with`, or by `open()` and `close()`.
+    """Return a client for threads, with the arguments of `connect`. Use it with `with`, or `open()` and `close()`.
 
         with connect_blocking("zk1,zk2,zk3/app") as client:
             data, stat = client.get("/config")
 
-    By default it opens a new session when its session is lost. In a forked child it opens a session of its own when
-    it is first used; the parent's locks, registrations, watches and callbacks stay with the parent. Under gevent and
-    eventlet, a call that waits lets other greenlets run. A client that you drop closes.
+    By default it opens a new session when its session is lost. In a forked child it opens its own session on first use;
+    the parent's locks, registrations, watches and callbacks stay with the parent. Under gevent and eventlet, a call
+    that waits lets other greenlets run. A client closes when it is garbage-collected.
     """
     make = partial(
         connect,

@@ -1,4 +1,4 @@
-"""The asyncio loop of a blocking client. A fork does not disturb it, and it uses nothing that is monkey-patched."""
+"""The asyncio loop of a blocking client. It is safe across a fork, and uses nothing that is monkey-patched."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ T = TypeVar("T")
 
 
 class _PollSelector(selectors.SelectSelector):
-    """A forked child shares an epoll object with its parent and could unregister its sockets; poll has no state.
+    """A selector on poll, which has no kernel state. A forked child could unregister sockets from a shared epoll.
 
-    The standard library's class for poll is patched by gevent, and deleted by eventlet.
+    The standard library's PollSelector cannot be used, because gevent patches it and eventlet deletes it.
     """
 
     def __init__(self) -> None:
@@ -58,8 +58,10 @@ class _PollSelector(selectors.SelectSelector):
 
 
 class PrivateLoop(asyncio.SelectorEventLoop):
-    """Attributes:
-    hub: where callbacks and log records go while the program's threads are greenlets.
+    """The event loop of a blocking client.
+
+    Attributes:
+        hub: the hub that runs callbacks and log handlers while the program's threads are greenlets.
     """
 
     def __init__(self) -> None:
@@ -77,8 +79,11 @@ class PrivateLoop(asyncio.SelectorEventLoop):
                 logging.getLogger(name).addFilter(_log_in_hub)
 
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
-        """Look up names in a daemon thread. Python waits for asyncio's pool at exit, and shuts it with the main
-        thread, while other threads may still need to reconnect."""
+        """Run `func`, a name look-up, in a daemon thread instead of asyncio's pool.
+
+        Python waits for that pool at exit, and shuts it down when the main thread ends, although other threads may
+        still need to reconnect.
+        """
         future: asyncio.Future[T] = self.create_future()
 
         def work() -> None:
@@ -135,7 +140,7 @@ def hub_of_running_loop() -> green.Hub | None:
 
 
 def _log_in_hub(record: logging.LogRecord) -> bool:
-    """The program's log handlers have locks and sockets that only its greenlets may use."""
+    """A log filter that hands records to the hub, since only greenlets may use the handlers' locks and sockets."""
     hub = hub_of_running_loop()
     if hub is not None:
         hub.soon(partial(hub.spawn, partial(logging.getLogger(record.name).handle, record)))

@@ -1,17 +1,17 @@
-"""How a blocking twin is declared: one line for each member of the async class, whose signature it keeps.
+"""Helpers that declare a blocking wrapper with one line per member of the async class, and keep its signatures.
 
-    class BlockingCounter(Twin[Counter]):
-        path = Shown[str]()                                   # an attribute or a property
-        add = waits(Counter.add)                              # an async method
-        values = yields(Counter.values)                       # a method that returns an async iterator
+    class BlockingCounter(BlockingWrapper[Counter]):
+        path = Forwarded[str]()                                     # an attribute or a property
+        add = blocking_method(Counter.add)                          # an async method
+        values = iterator_method(Counter.values)                    # a method that returns an async iterator
 
-    class BlockingClient(Twin[Client]):
-        counter = gives(Client.counter, BlockingCounter)      # a method whose result has a twin
+    class BlockingClient(BlockingWrapper[Client]):
+        counter = factory_method(Client.counter, BlockingCounter)   # a method whose result needs a wrapper
 
-A recipe that is used by `async with` derives from `BlockTwin`.
+The wrapper of a recipe that is used with `async with` derives from `ContextWrapper` or `OpenableWrapper`.
 
-In a forked child, a twin moves at its first use: it makes its async object again, by the call that made it in the
-parent. That call moves the twin on which it was made, and so on up to the client, which opens a new session.
+In a forked child, a wrapper recreates its async object on first use, by repeating the call that created it in the
+parent. That call recreates the wrapper on which it was made, and so on up to the client, which opens a new session.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _LOOK_S: Final = 0.05
 
 
 class Twin(Generic[A]):
-    """An async object as threads use it. Only the loop's thread changes the object itself."""
+    """Wraps an async object for use from threads. Only the loop's thread changes the object itself."""
 
     _may_move: ClassVar[bool] = True
 
@@ -51,7 +51,7 @@ class Twin(Generic[A]):
         self._object = inner
         self._reference = loop.reference()
         self._make: Callable[[], Self] | None = None
-        self._movers: dict[int, Mutex] = {}  # by pid, since a fork may come while one is held
+        self._movers: dict[int, Mutex] = {}  # by pid, because a fork may happen while one is held
 
     def __repr__(self) -> str:
         if self._home.is_inherited:
@@ -87,7 +87,7 @@ class Twin(Generic[A]):
         return self._make()
 
     def _shown(self) -> A:
-        """The object whose attributes `Shown` reads."""
+        """Return the object whose attributes `Forwarded` reads."""
         return self._inner
 
     def _call(self, function: Callable[[], Awaitable[T]]) -> T:
@@ -106,7 +106,7 @@ W = TypeVar("W", bound=Twin[Any])
 
 
 class _Entry(NamedTuple):
-    """A block, and who has entered it."""
+    """An open block, with the frame and the thread that entered it."""
 
     block: OpenBlock[Any]
     frame: FrameType
@@ -114,7 +114,7 @@ class _Entry(NamedTuple):
 
 
 class BlockTwin(Twin[A]):
-    """The twin of an async context manager. Its `__enter__` calls `_enter`, and says what `as` gets."""
+    """Wraps an async context manager. A subclass's `__enter__` calls `_enter`, and chooses the value for `as`."""
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
         super().__init__(loop, inner)
@@ -122,7 +122,7 @@ class BlockTwin(Twin[A]):
 
     def _made_again(self) -> Self:
         twin = super()._made_again()
-        twin._entries = self._entries  # The child may come to the end of a block that the parent has entered.
+        twin._entries = self._entries  # The child may reach the end of a block that the parent has entered.
         return twin
 
     def _enter(self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]) -> W:
@@ -138,11 +138,11 @@ class BlockTwin(Twin[A]):
         return twin
 
     def _note_failure(self, value: Any, error: BaseException) -> None:
-        """The body in which `as` got `value` has raised `error`. The loop's task only sees a cancellation."""
+        """A hook for the `error` of the body that got `value`. The loop's task itself only sees a cancellation."""
 
     def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
-        # Several may be inside. A `with` ends in its frame, but a generator's frame may have moved to another thread.
-        # An ExitStack ends in another frame, and perhaps in another thread too.
+        # Several blocks may be open. A `with` ends in the frame that began it, but a generator's frame may have moved
+        # to another thread. An ExitStack ends in another frame, and perhaps in another thread too.
         frame, thread = sys._getframe(1), threading.get_ident()
         entry = max(self._entries[::-1], key=lambda each: (each.frame is frame, each.thread == thread), default=None)
         if entry is None:
@@ -158,9 +158,9 @@ class BlockTwin(Twin[A]):
 
 
 class OwnBlockTwin(Twin[A]):
-    """The twin of an async context manager that gives itself to `as`, and that ends quietly with its client.
+    """Wraps an async context manager that returns itself on entry, and that ends silently with its client.
 
-    With `wait=False`, and after a fork, it may be open for its user while it still waits for a server.
+    With `wait=False`, and after a fork, the wrapper may be open while the async object still waits for a server.
     """
 
     _keeps_client: ClassVar[bool] = True
@@ -170,9 +170,9 @@ class OwnBlockTwin(Twin[A]):
         self._block: OpenBlock[Any] | None = None
 
     def open(self) -> Self:
-        """Begin, as `with` does. It goes on until you call `close()`, or the client closes.
+        """Open it, as `with` does. It stays open until you call `close()`, or the client closes.
 
-        With `wait=False`, it returns without a connection too, and catches up when there is one.
+        With `wait=False`, this returns even without a connection, and the object catches up once there is one.
         """
         loop = self._loop
         loop.check_caller()
@@ -192,7 +192,7 @@ class OwnBlockTwin(Twin[A]):
         return self
 
     def close(self) -> None:
-        """End it, as the end of its `with` block does."""
+        """Close it, as the end of its `with` block does."""
         self._leave(is_failed=False)
 
     def __enter__(self) -> Self:
@@ -227,7 +227,7 @@ class OwnBlockTwin(Twin[A]):
         return OpenBlock(self._home, once_connected(), keeps_client=self._keeps_client)
 
     def _wait_while_hopeful(self, block: OpenBlock[Any]) -> None:
-        """Wait for a block while the client is connected, or has just begun to connect. Raises what entering raises."""
+        """Wait for a block while the client is connected or has just begun to connect. Raises if entering fails."""
         client, limit = self._home.client, deadline_in(None)
         patience_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
         while not block.settled.is_set:
@@ -241,7 +241,7 @@ class OwnBlockTwin(Twin[A]):
             block.value()
 
     def _waiting_block(self) -> OpenBlock[Any] | None:
-        """The block, if the user has opened it and it is not entered."""
+        """Return the block if the user has opened it but it is not entered yet."""
         if self._home.is_inherited:
             self._move()
         block = self._block
@@ -272,17 +272,17 @@ class OwnBlockTwin(Twin[A]):
 
 
 class LiveTwin(OwnBlockTwin[A]):
-    """The twin of a copy that is kept up to date. If it was open at a fork, it opens again in the child.
+    """Wraps a copy that is kept up to date. If it was open at a fork, it reopens in the child.
 
     Attributes:
-        _stand_in: what it shows while it waits for its first copy: the parent's last, or else a default.
+        _stand_in: what it shows while it waits for its first copy: the parent's last content, or else a default.
     """
 
     _keeps_client = False
     _stand_in: Any
 
     def _content(self) -> Any:
-        """What the async object shows, in the form of `_stand_in`."""
+        """Return the async object's content, in the form of `_stand_in`."""
         raise NotImplementedError
 
     def _made_again(self) -> Self:
@@ -304,13 +304,13 @@ class LiveTwin(OwnBlockTwin[A]):
         if (block := self._waiting_block()) is None:
             return False
         if not self._home.is_own_thread:
-            with suppress(SessionLostError):  # A closed copy still shows what it has.
+            with suppress(SessionLostError):  # A closed copy still shows its last content.
                 self._wait_while_hopeful(block)
         return not block.is_entered
 
 
 class Shown(Generic[T]):
-    """The attribute of the same name. The user's thread reads it, so a property has to be safe for that."""
+    """Forwards to the async object's attribute of the same name. A property must be safe to read from any thread."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
@@ -332,7 +332,7 @@ class Shown(Generic[T]):
 
 
 def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
-    """An async method: the thread waits for its result."""
+    """Wrap an async method, so that the calling thread blocks until it has the result."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         if kwargs.get("watch") is not None:
@@ -343,7 +343,7 @@ def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Conca
 
 
 def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """A plain method with a plain result."""
+    """Wrap a synchronous method whose result needs no wrapper."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._loop.look(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
@@ -352,7 +352,7 @@ def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, 
 
 
 def gives(method: Callable[Concatenate[Any, P], Any], twin: type[W]) -> Callable[Concatenate[Any, P], W]:
-    """A plain method whose result has a twin."""
+    """Wrap a synchronous method whose result needs a wrapper too."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
         return self._give(twin, _bound(self, method, args, kwargs))
@@ -361,7 +361,7 @@ def gives(method: Callable[Concatenate[Any, P], Any], twin: type[W]) -> Callable
 
 
 def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
-    """A plain method that returns its own object."""
+    """Wrap a synchronous method that returns `self`."""
 
     def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
         self._loop.look(_bound(self, method, args, kwargs))
@@ -373,7 +373,7 @@ def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W
 def yields(
     method: Callable[Concatenate[Any, P], AsyncIterable[T]],
 ) -> Callable[Concatenate[Any, P], BlockingIterator[T]]:
-    """A method whose result is used by `async for`."""
+    """Wrap a method that returns an async iterator."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> BlockingIterator[T]:
         return self._feed(_bound(self, method, args, kwargs))
@@ -386,7 +386,7 @@ def _bound(twin: Twin[Any], method: Callable[..., Any], args: Any, kwargs: Any) 
 
 
 def like(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
-    """A decorator: `help` shows the name, signature and docstring of `method`, in the words of threads."""
+    """Return a decorator that copies the name, signature and docstring of `method`, reworded for threads."""
 
     def describe(function: Any) -> Any:
         functools.update_wrapper(function, method)

@@ -1,4 +1,4 @@
-"""How threads and greenlets wait for the client, for how long, and how they are called back."""
+"""Synchronisation primitives, time limits and callbacks that work for both threads and greenlets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _native_lock: Final[Callable[[], threading.Lock]] = green.original("_thread", "a
 
 
 def deadline_in(timeout_ms: float | None) -> float | None:
-    """When a wait of this thread must end: after `timeout_ms`, or sooner inside a `time_limit`."""
+    """Return the deadline for a wait of this thread: after `timeout_ms`, or sooner inside a `time_limit`."""
     outer = _deadline.get()
     if timeout_ms is None:
         return outer
@@ -37,18 +37,19 @@ def deadline_in(timeout_ms: float | None) -> float | None:
 
 
 def seconds_until(deadline: float) -> float:
-    """A timeout that locks and threads accept."""
+    """Return the time until `deadline`, clamped to the range that locks and threads accept."""
     return min(max(0.0, deadline - monotonic()), threading.TIMEOUT_MAX)
 
 
 @contextmanager
 def time_limit(timeout_ms: float | None) -> Iterator[None]:
-    """Let calls of this thread raise TimeoutError if they still wait `timeout_ms` from now.
+    """Make this thread's calls raise TimeoutError if they are still waiting `timeout_ms` from now.
 
         with client.time_limit(500):
             data, stat = client.get("/config")
 
-    A write that times out may still happen. Leaving a lock's block or closing the client is not limited.
+    A write that times out may still be applied. The limit does not apply to leaving a lock's block or closing the
+    client.
     """
     token = _deadline.set(deadline_in(timeout_ms))
     try:
@@ -67,7 +68,7 @@ class ThreadLatch:
 
     def __init__(self) -> None:
         self.is_set = False
-        self._greenlets: list[Callable[[], None]] = []  # what wakes each
+        self._greenlets: list[Callable[[], None]] = []  # a wake-up function for each waiting greenlet
         self._lock = _native_lock()
         self._lock.acquire()
 
@@ -79,7 +80,7 @@ class ThreadLatch:
                 wake()
 
     def wait(self, deadline: float | None) -> bool:
-        """Whether it was set in time."""
+        """Wait for the flag, and return whether it was set before `deadline`."""
         if self.is_set:
             return True
         if (hub := green.current_hub()) is not None:
@@ -100,7 +101,7 @@ class ThreadLatch:
 
 
 class ThreadBell:
-    """Wakes all who wait for something to change. Take `next` first, then look, then wait for it."""
+    """Wakes all threads that wait for a change. A waiter reads `next`, checks its condition, and then waits for it."""
 
     def __init__(self) -> None:
         self.next = ThreadLatch()
@@ -121,7 +122,7 @@ class Mutex:
         return self._lock.acquire(blocking=False)
 
     def acquire(self, deadline: float | None) -> bool:
-        """Whether the caller got it in time."""
+        """Acquire the lock, and return whether that succeeded before `deadline`."""
         while True:
             released = self._released.next
             if self.try_acquire():
@@ -135,7 +136,7 @@ class Mutex:
 
 
 def in_thread(function: Callable[[], object]) -> None:
-    """Run the user's code in a thread, or a greenlet, that does not keep the program from exiting."""
+    """Run user code in a thread or a greenlet that does not keep the program from exiting."""
     if (hub := hub_of_running_loop()) is not None:
         hub.soon(partial(hub.spawn, function))
     elif green.is_patched("_thread") and (hub := green.current_hub()) is not None:
@@ -145,7 +146,7 @@ def in_thread(function: Callable[[], object]) -> None:
 
 
 def check_callback(given: object) -> None:
-    """Raises TypeError unless it is a plain function. Nobody would await an async one."""
+    """Raise TypeError unless `given` is a plain function. Nothing would await an async one."""
     if not callable(given) or inspect.iscoroutinefunction(given):
         raise TypeError(f"give a plain function, without calling it; not {given!r}")
 

@@ -1,4 +1,4 @@
-"""The async client's docstrings and error messages, as they are true in threads."""
+"""Rewords the async client's docstrings and error messages, so that they are correct for threads."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def for_threads(text: str) -> str:
 
 
 def doc_for_threads(doc: str | None) -> str | None:
-    """A docstring without `await`, and without the sentences that only hold in an event loop."""
+    """Return `doc` without `await`, and without the sentences that only hold in an event loop."""
     if doc is None:
         return None
     doc = for_threads(doc)
@@ -43,7 +43,7 @@ def doc_for_threads(doc: str | None) -> str | None:
 
 
 def error_for_threads(error: E) -> E:
-    """The same error, whose advice a thread can follow. Only misuse gets advice, and it raises RuntimeError."""
+    """Reword the advice in `error` for threads, and return it. Only the RuntimeErrors for misuse have such advice."""
     if type(error) is RuntimeError and error.args and isinstance(error.args[0], str) and "async with" in error.args[0]:
         error.args = (for_threads(error.args[0]), *error.args[1:])
     return error
