@@ -22,7 +22,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.trials import trials
-from tools import archives
+from tools.harness import old_releases
 from zkstore import quick
 from zkstore.testing import environment
 
@@ -102,8 +102,8 @@ def released_code(pytestconfig: pytest.Config) -> Callable[[str], Path]:
 
     def find(kept: Path, release: str) -> Path:
         try:
-            return archives.code_of(release, kept)
-        except archives.NoHistoryError as error:
+            return old_releases.code_of(release, kept)
+        except old_releases.NoHistoryError as error:
             pytest.skip(str(error))
 
     assert pytestconfig.cache is not None, "released code is kept in pytest's cache, which is turned off"

@@ -29,7 +29,7 @@ import pytest
 
 from tests.trials import require
 from tests.waiting import DEADLINE_S
-from tools import apaches
+from tools.harness.servers.under_test import CHECKOUT
 
 _BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _HERE_DOCUMENT = re.compile(r"""(?<!<)<<(?!<)-? *['"]?(\w+)""")
@@ -57,7 +57,7 @@ BASH_XTRACEFD=9
 set -x
 """
 _APACHES = f"""\
-python {Path(apaches.__file__)} > "$_kept/apaches.out" 2> "$_kept/apaches.err" &
+python {CHECKOUT / "tools/apaches.py"} > "$_kept/apaches.out" 2> "$_kept/apaches.err" &
 _serving apaches $!
 until grep -q "^for servers" "$_kept/apaches.out"; do sleep 0.1; done
 """

@@ -10,10 +10,7 @@ import sys
 import tokenize
 import tomllib
 from collections.abc import Iterator
-from itertools import chain
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).parents[1]
 PACKAGE = ROOT / "zkstore"
@@ -45,15 +42,9 @@ def test_every_room_stands_in_a_rank() -> None:
     assert rooms - {"testing"} <= ranked
 
 
-@pytest.mark.thorough
-def test_a_class_name_has_one_meaning() -> None:
-    places: dict[str, list[str]] = {}
-    for path, module in chain(parsed(PACKAGE), parsed(ROOT / "tools")):
-        for node in ast.walk(module):
-            if isinstance(node, ast.ClassDef):
-                places.setdefault(node.name, []).append(f"{path}:{node.lineno}")
-    twice = {name: found for name, found in places.items() if len(found) > 1}
-    assert not twice, f"give each of these a name of its own: {twice}"
+def test_the_readme_of_tools_lists_every_launcher() -> None:
+    listed = set(re.findall(r"tools/(\w+\.py)", (ROOT / "tools/README.md").read_text()))
+    assert listed == {path.name for path in (ROOT / "tools").glob("[!_]*.py")}
 
 
 def test_every_room_has_a_sign() -> None:

@@ -1,20 +1,11 @@
-"""Measures three zkstore servers beside three of Apache ZooKeeper: `benchmark.py --servers 3`, with all its options."""
-
-from __future__ import annotations
+"""Benchmarks three-server ensembles. The same as `benchmark.py --servers 3`."""
 
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tools import benchmark
-
-
-def main(arguments: Sequence[str]) -> int:
-    """What `benchmark.main` does for three servers."""
-    return benchmark.main(["--servers", "3", *arguments])
-
+from tools.bench.benchmark import main
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main(["--servers", "3", *sys.argv[1:]]))

@@ -1,15 +1,9 @@
-"""Shows what is in a data directory, a snapshot or a backup; nothing is written. The same as `zkstore inspect`.
-
-python tools/inspector.py data
-python tools/inspector.py data tree /app --depth 2 --at "2h ago"
-"""
-
-from __future__ import annotations
+"""Inspects a data directory, a snapshot or a backup. The same as `zkstore inspect`."""
 
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from zkstore.cli.inspect import main
 

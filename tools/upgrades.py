@@ -1,81 +1,11 @@
-"""Upgrades three real servers of a release to today's code, and back, one by one; says how long writes stood still.
+"""Tests rolling upgrades and downgrades under load."""
 
-    python tools/upgrades.py
-    python tools/upgrades.py --seeds 20 --first-seed 100 --rounds 12
-
-A seed chooses in which order the servers are replaced in each round, and what the clients do. All that they see is
-judged as `nemesis.py` does it. The times say something only on a machine that does nothing else.
-
-Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
-"""
-
-from __future__ import annotations
-
-import argparse
 import sys
-import tempfile
-from collections.abc import Sequence
 from pathlib import Path
-from random import Random
-from typing import Final
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tools import archives
-from tools.proofs.engine.programs import clean_up_on_sigterm, in_new_directory
-from tools.proofs.nemesis import upgrading
-from tools.proofs.nemesis.timeline import OUTAGE_US_MIN
-
-_SHOWN_MAX: Final = 10
-
-
-def main(arguments: Sequence[str]) -> int:
-    """Run every seed, and print; 1 if any had problems, 2 if the release's code is not here."""
-    options = _parser().parse_args(arguments)
-    clean_up_on_sigterm()
-    with tempfile.TemporaryDirectory(prefix="zkstore-released-") as kept:
-        try:
-            code = archives.code_of(options.release, Path(kept))
-        except archives.NoHistoryError as error:
-            print(f"upgrades: {error}", file=sys.stderr)
-            return 2
-        seeds = range(options.first_seed, options.first_seed + options.seeds)
-        failed = [seed for seed in seeds if not _is_sound(seed, options.rounds, code)]
-        return 1 if failed else 0
-
-
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        description="Upgrade real servers and go back, one by one, while clients write.",
-        epilog="example: python tools/upgrades.py --seeds 20",
-    )
-    parser.add_argument("--seeds", type=int, default=6, metavar="N", help="how many (default 6)")
-    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
-    parser.add_argument("--rounds", type=int, default=2, metavar="N", help="there, back, there, ... (default 2)")
-    parser.add_argument("--release", choices=archives.RELEASES, default=archives.RELEASES[-1], help="the other one")
-    return parser
-
-
-def _is_sound(seed: int, rounds: int, code: Path) -> bool:
-    """Run one seed, and say what came of it. The servers' files are kept where something was wrong."""
-    random = Random(f"upgrades {seed}")
-    orders = [random.sample((1, 2, 3), 3) for _ in range(rounds)]
-    upgraded, root = in_new_directory(
-        "upgrades", None, lambda root: upgrading.upgrade(root, code, seed, orders, lambda _: None)
-    )
-    outcome, standstill_us = upgraded.outcome, upgraded.standstill_us
-    end = (
-        f"{len(outcome.problems)} problems; data and logs are kept in {root}"
-        if outcome.problems
-        else "nothing was wrong"
-    )
-    for problem in outcome.problems[:_SHOWN_MAX]:
-        print(f"WRONG {problem}")
-    longest = f"{standstill_us // 1000} ms" if standstill_us else f"less than {OUTAGE_US_MIN // 1000} ms"
-    late = f"clients were called at most {outcome.late_us // 1000} ms too late"
-    print(f"seed {seed}: writes stood still for {longest}; {late}; {end}", flush=True)
-    return not outcome.problems
-
+from tools.crash.upgrades import main
 
 if __name__ == "__main__":
     sys.exit(main(sys.argv[1:]))

@@ -15,8 +15,8 @@ from tests.access.cases import CASES, CLIENT, HTTP, listening, markdown, surpris
 from tests.authority import Authority
 from tests.exchange.apache_server import require_apache
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient
-from tools import apaches
+from tools.harness.raw_client import RawClient
+from tools.harness.servers import apache_ensemble
 from zkstore import manual
 from zkstore.cli.manual.layout import laid_out
 from zkstore.model.acl import ALL, Acl
@@ -110,7 +110,7 @@ def test_an_observer_of_apaches_servers_keeps_to_the_table(
     require_apache()
     config = tmp_path / "zoo.cfg"
     config.write_text(server_lines(3))
-    with apaches.ensemble(tmp_path) as ensemble:
+    with apache_ensemble.ensemble(tmp_path) as ensemble:
         voters = ",".join(f"{host}:{port}" for host, port in ensemble.quorum_addresses)
         server = ServerProcess(tmp_path / "heir", "--my-id", "1", "--observe", voters, *flags(authority), str(config))
         with closing(server):

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.servers import copied
 from tests.trials import trials
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import copied
 from zkstore.apache import alike_znodes, conversion
 from zkstore.apache.arrival import Arrival
 from zkstore.apache.interpreter import Arriving

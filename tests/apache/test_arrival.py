@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import chain
 
-from tests.apache.servers import Server
+from tools.harness.fake_apache.server import Server
 from zkstore.apache import conversion
 from zkstore.apache.arrival import Arrival
 from zkstore.apache.interpreter import Arriving

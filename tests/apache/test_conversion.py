@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apache.servers import Server, copied
+from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError

@@ -3,10 +3,10 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.servers import Server, copied
 from tests.exchange.held import loaded
 from tests.trials import trials
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion, txns
 from zkstore.apache.digest_check import ApacheDigest
 from zkstore.apache.translation import translate

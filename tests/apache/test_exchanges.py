@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.apache.servers import copied
 from tests.exchange.held import loaded
+from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.digest_check import ApacheDigest
 from zkstore.apache.packets import Packet, PacketStream

@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.ensemble import Ensemble
-from tests.apache.leader import Leader
 from tests.apache.observation import OBSERVER, Observation
-from tests.apache.servers import copied
 from tests.replica.client import Ops
 from tests.trials import trials
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
+from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.interpreter import DoubtfulLeaderError, Interpreter, StrangerError, TakenNumberError
 from zkstore.apache.packets import Packet

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.ensemble import Ensemble
-from tests.apache.leader import Leader
 from tests.apache.observation import Observation
-from tests.apache.servers import copied
 from tests.trials import trials
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
+from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion, packets
 from zkstore.apache.packets import Packet, PacketStream
 from zkstore.apache.translation import translate

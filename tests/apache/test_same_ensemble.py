@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apache.servers import Server, copied
 from tests.exchange.held import loaded
+from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion
 from zkstore.apache.interpreter import Arriving, StrangerError
 from zkstore.apache.same_ensemble import refuse_stranger

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.written import NOW_MS, OPEN
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.written import NOW_MS, OPEN
 from zkstore.apache import translation
 from zkstore.apache.conversion import password_of
 from zkstore.apache.translation import Translated, translate

@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tests.apache import written
+from tools.harness.fake_apache import written
 from zkstore.apache import txns
 from zkstore.apache.tree import ApacheTree, RawStat, node_digest, split
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from tests.apache import written
-from tests.apache.servers import Server
 from tests.interop.processes import ENVIRONMENT
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.errors import StorageError
 from zkstore.exchange.apache import importing, recovery

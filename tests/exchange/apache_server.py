@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.trials import missing
 from tests.waiting import DEADLINE_S, wait_until
-from tools import contestants
-from tools.proofs.differential.run import SETTINGS, reference
+from tools.apache.differential.run import SETTINGS, reference
+from tools.harness.servers import under_test
 from zkstore.testing.ports import free_ports
 
 
@@ -44,7 +44,7 @@ class ApacheServer:
         self.data_dir.mkdir(parents=True, exist_ok=True)
         config = self.home / "zoo.cfg"
         settings = {**SETTINGS, **contestant.settings, **self._settings}
-        config.write_text(contestants.zoo_cfg(self.data_dir, self.port, 100_000, settings))
+        config.write_text(under_test.zoo_cfg(self.data_dir, self.port, 100_000, settings))
         with (self.home / "server.log").open("ab") as log:
             self._process = subprocess.Popen(
                 [*contestant.command, str(config)], stdout=log, stderr=log, cwd=self.home, env={**os.environ}
@@ -57,7 +57,7 @@ class ApacheServer:
     def _serves(self) -> bool:
         assert self._process is not None
         assert self._process.poll() is None, self.log_text()[-3000:]
-        return contestants.is_serving(("127.0.0.1", self.port))
+        return under_test.is_serving(("127.0.0.1", self.port))
 
     def figures(self) -> str:
         """Its answer to mntr."""

@@ -10,16 +10,14 @@ from __future__ import annotations
 import json
 import shutil
 import tempfile
-from base64 import b64encode
 from pathlib import Path
-from typing import Any
 
 from kazoo.client import KazooClient
 
 from tests.exchange.apache_server import ApacheServer
-from tests.exchange.filling import Seen, everything, fill
-from tests.interop.raw import RawClient
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import RawClient
+from tools.harness.sample_tree import Seen, as_json, everything, fill
 from zkstore.testing.ports import free_ports
 
 SAMPLES = Path(__file__).parents[2] / "data" / "samples" / "apache-3.8.0"
@@ -92,15 +90,6 @@ def keep(name: str, data_dir: Path, seen: dict[str, Seen]) -> None:
     shutil.copytree(data_dir, SAMPLES / name / "data")
     lines = [json.dumps(path) + ": " + json.dumps(as_json(znode)) for path, znode in sorted(seen.items())]
     (SAMPLES / name / "seen.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
-
-
-def as_json(znode: Seen) -> dict[str, Any]:
-    """A znode as it stands in seen.json."""
-    return {
-        "data": None if znode.data is None else b64encode(znode.data).decode(),
-        "stat": list(znode.stat),
-        "acl": [[entry.perms, entry.id.scheme, entry.id.id] for entry in znode.acl],
-    }
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.exchange.held import loaded
 from tests.trials import trials
-from tools.apache_trees import TreeContent
+from tools.harness.servers.apache_data import TreeContent
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.exchange import jsonlines, jsonlines_reader
 from zkstore.model import record as records_

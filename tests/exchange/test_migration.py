@@ -18,13 +18,14 @@ from kazoo.retry import KazooRetry
 from kazoo.security import make_acl
 
 from tests.exchange.apache_server import ApacheServer, require_apache
-from tests.exchange.filling import everything, fill
 from tests.interop.processes import ServerProcess, run_zkstore
-from tests.interop.raw import RawClient, request
 from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_S, wait_until
-from tools import contestants, differential
-from tools.proofs.differential.run import SETTINGS, Pair
+from tools.apache.differential import cli
+from tools.apache.differential.run import SETTINGS, Pair
+from tools.harness.raw_client import RawClient, request
+from tools.harness.sample_tree import everything, fill
+from tools.harness.servers import under_test
 from zkstore.apache.conversion import password_of
 from zkstore.testing.ports import free_ports
 from zkstore.wire.opcodes import Opcode
@@ -284,11 +285,11 @@ def test_apache_and_the_server_that_was_imported_from_it_answer_alike(
     apache.start()
     config = tmp_path / "zkstore" / "zoo.cfg"
     [port] = free_ports(1)
-    config.write_text(contestants.zoo_cfg(tmp_path / "zkstore" / "data", port, 100_000, SETTINGS))
+    config.write_text(under_test.zoo_cfg(tmp_path / "zkstore" / "data", port, 100_000, SETTINGS))
     zkstore = ServerProcess(tmp_path / "zkstore" / "data", str(config))
     zkstores.append(zkstore)
     zkstore.port = port
     zkstore.start()
     pair = Pair({"Apache": ("127.0.0.1", apache.port), "zkstore": ("127.0.0.1", zkstore.port)})
-    code = differential.compare(pair, range(1, 16), 60)
+    code = cli.compare(pair, range(1, 16), 60)
     assert code == 0, capsys.readouterr().out

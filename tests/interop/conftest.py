@@ -12,10 +12,10 @@ from kazoo.retry import KazooRetry
 
 from tests.exchange.apache_server import require_apache
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create
 from tests.waiting import DEADLINE_MS, DEADLINE_S
-from tools import apaches
-from tools.proofs.observing.run import ObservingServer
+from tools.apache.observer.run import ObservingServer
+from tools.harness.raw_client import RawClient, create
+from tools.harness.servers import apache_ensemble
 
 Connect = Callable[..., KazooClient]
 StartServer = Callable[..., ServerProcess]
@@ -67,7 +67,7 @@ def observed_ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serv
     """Three of Apache's servers and an observer of ours, for all tests that leave them as they are."""
     require_apache()
     home = tmp_path_factory.mktemp("observed-ensemble")
-    with apaches.ensemble(home) as ensemble, ObservingServer(home, ensemble.quorum_addresses) as observer:
+    with apache_ensemble.ensemble(home) as ensemble, ObservingServer(home, ensemble.quorum_addresses) as observer:
         ensemble.wait_until_serving()
         observer.wait_until_serving()
         yield Servers(",".join(f"{host}:{port}" for host, port in (observer.address, *ensemble.addresses)))

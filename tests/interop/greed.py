@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from tests.interop.raw import RawClient, create, get_data, request, set_data
+from tools.harness.raw_client import RawClient, create, get_data, request, set_data
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.mirror import MIRROR, MirrorRequest, Verb
 from zkstore.wire.multi import MultiRequest, Op

@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives import serialization
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import wait_until
-from tools import contestants
+from tools.harness.servers import under_test
 from zkstore.testing.ports import free_ports
 
 SERVER_VARIABLE: Final = "ZKSTORE_KAZOO_SERVER"
@@ -101,7 +101,7 @@ class _Apache:
     """Debian's Apache ZooKeeper, for the comparison: the same calls as `ServerProcess` has."""
 
     def __init__(self, home: Path, config: Path, jaas: Path, port: int) -> None:
-        contestant = contestants.apache()
+        contestant = under_test.apache()
         assert contestant is not None, "Apache ZooKeeper is not here; install Debian's package zookeeper"
         self.port = port
         self._home = home
@@ -109,7 +109,7 @@ class _Apache:
         # A JVM would take its character set from the locale, and kazoo sends digests of UTF-8. The read-only mode is
         # one of the few settings that zoo.cfg cannot hold.
         options = ("-Dfile.encoding=UTF-8", f"-Djava.security.auth.login.config={jaas}", "-Dreadonlymode.enabled=true")
-        self._environment = {**os.environ, "JAVA_TOOL_OPTIONS": " ".join((*contestants.BRIEF_JAVA, *options))}
+        self._environment = {**os.environ, "JAVA_TOOL_OPTIONS": " ".join((*under_test.BRIEF_JAVA, *options))}
         self._command = [f"{part}:{_MORE_CLASSES}" if part.endswith(".jar") else part for part in contestant.command]
         self._settings = {
             **contestant.settings,
@@ -135,7 +135,7 @@ class _Apache:
         wait_until(self._serves)
 
     def _serves(self) -> bool:
-        return contestants.is_serving(("127.0.0.1", self.port))
+        return under_test.is_serving(("127.0.0.1", self.port))
 
     def stop(self) -> int:
         """SIGTERM, and wait; the exit code."""

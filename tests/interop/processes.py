@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from tests.waiting import DEADLINE_S, wait_until
-from tools.proofs.engine.nursery import Nursery
+from tools.harness.servers.fork_server import Nursery
 from zkstore.testing import environment
 
 ENVIRONMENT: Final = environment.for_servers()

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from tests.interop.processes import ENVIRONMENT, ServerProcess
 from tests.trials import missing
 from tests.waiting import DEADLINE_S, wait_until
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 
 ZKCLI: Final = Path("/usr/share/zookeeper/bin/zkCli.sh")
 

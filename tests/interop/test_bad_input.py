@@ -12,8 +12,8 @@ import pytest
 
 from tests.interop.conftest import USUAL_FLAGS, StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, frame, get_data, greeting, request
 from tests.waiting import DEADLINE_MS, wait_until
+from tools.harness.raw_client import RawClient, create, frame, get_data, greeting, request
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode

@@ -12,8 +12,8 @@ import pytest
 
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess, run_zkstore
-from tests.interop.raw import RawClient, create, get_data
 from tests.interop.test_ensemble import Ensemble
+from tools.harness.raw_client import RawClient, create, get_data
 from zkstore.storage.facts import Epochs
 from zkstore.storage.store import Store
 

@@ -15,9 +15,9 @@ from kazoo.security import make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import run_zkstore
-from tests.interop.raw import RawClient, request
 from tests.interop.test_ensemble import Ensemble
 from tests.waiting import wait_until
+from tools.harness.raw_client import RawClient, request
 from zkstore.client import History
 from zkstore.client import connect as connect_to
 from zkstore.errors import AuthRequiredError, NoAuthError, NoNodeError

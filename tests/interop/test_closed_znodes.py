@@ -7,7 +7,7 @@ from kazoo.security import make_digest_acl
 
 from tests.interop.conftest import Connect
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, request
+from tools.harness.raw_client import RawClient, request
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_SET_WATCHES, Opcode

@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 from zkstore.configuration.config import Config, load
 
 pytestmark = pytest.mark.heavy

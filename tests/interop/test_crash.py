@@ -16,8 +16,8 @@ import pytest
 
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, request, set_data
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import Opcode

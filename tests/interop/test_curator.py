@@ -10,7 +10,7 @@ import pytest
 
 from tests.interop.conftest import Connect, Servers
 from tests.interop.processes import ServerProcess
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 
 pytestmark = pytest.mark.heavy
 

@@ -15,7 +15,7 @@ import pytest
 
 from tests.interop.test_curator import JARS
 from tests.waiting import DEADLINE_S, wait_until
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 from zkstore.client import Endpoint, Instance, connect_blocking
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server

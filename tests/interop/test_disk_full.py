@@ -79,7 +79,7 @@ def test_a_server_on_a_full_disk_can_be_stopped_and_started(
     client.stop()
     server.start()
     reader = server.port
-    from tests.interop.raw import RawClient, greeting
+    from tools.harness.raw_client import RawClient, greeting
 
     with RawClient(reader) as refused:
         refused.send(greeting())

@@ -13,7 +13,7 @@ from kazoo.exceptions import NodeExistsError
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
-from tools import archives
+from tools.harness import old_releases
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble
 from zkstore.version import VERSION
@@ -104,7 +104,7 @@ class Mixed:
         self._directory = directory
         ports = free_ports(6)
         self._lines = [f"server.{n}=127.0.0.1:{ports[n - 1]}:{ports[n + 2]}" for n in IDS]
-        old = archives.importing(released)
+        old = old_releases.importing(released)
         self.servers = {
             n: ServerProcess(
                 directory / str(n), "--my-id", str(n), str(self._file(n)), environment=old if n == 3 else None
@@ -158,7 +158,7 @@ class Mixed:
 
 @pytest.fixture
 def mixed(tmp_path: Path, released_code: Callable[[str], Path]) -> Iterator[Mixed]:
-    mixed = Mixed(tmp_path, released_code(archives.RELEASES[0]))
+    mixed = Mixed(tmp_path, released_code(old_releases.RELEASES[0]))
     yield mixed
     for server in mixed.servers.values():
         server.close()

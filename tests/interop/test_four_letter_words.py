@@ -11,8 +11,8 @@ import pytest
 
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import RawClient
 
 pytestmark = pytest.mark.interop
 

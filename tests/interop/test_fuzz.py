@@ -10,8 +10,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, Reply, frame, greeting, request
 from tests.trials import trials
+from tools.harness.raw_client import RawClient, Reply, frame, greeting, request
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire import jute
 from zkstore.wire.multi import MultiRequest, Op

@@ -14,8 +14,8 @@ import pytest
 
 from tests.interop import greed
 from tests.interop.conftest import USUAL_FLAGS, StartServer
-from tests.interop.raw import RawClient, create
 from tests.waiting import DEADLINE_MS, wait_until
+from tools.harness.raw_client import RawClient, create
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 

@@ -13,8 +13,8 @@ from kazoo.client import KazooClient
 
 from tests.interop.processes import ENVIRONMENT
 from tests.waiting import DEADLINE_S, wait_until
-from tools.contestants import is_serving
-from tools.proofs.nemesis.network import Namespaces
+from tools.crash.nemesis.network import Namespaces
+from tools.harness.servers.under_test import is_serving
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 

@@ -16,9 +16,9 @@ import pytest
 from tests.interop import http_fuzz
 from tests.interop.http_fuzz import DEEP_PATH, FuzzedRequest
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, request, set_data
 from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import NoNodeError
 from zkstore.limits import FRAME_BYTES_MAX, IDENTITIES_MAX
 from zkstore.server.access.owner_token import TOKEN_FILE

@@ -21,7 +21,7 @@ import pytest
 from tests.interop import kazoo_cluster
 from tests.interop.processes import ENVIRONMENT
 from tests.trials import IN_CI
-from tools import contestants
+from tools.harness.servers import under_test
 from zkstore.version import ZOOKEEPER_VERSION
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
@@ -145,7 +145,7 @@ def test_what_passes_on_apache_passes_on_zkstore(tmp_path: Path, size: int, modu
 
 
 @pytest.mark.long
-@pytest.mark.skipif(contestants.apache() is None, reason="Debian's package zookeeper is not installed")
+@pytest.mark.skipif(under_test.apache() is None, reason="Debian's package zookeeper is not installed")
 @pytest.mark.parametrize("size", EXCEPTIONS)
 def test_the_exceptions_are_those_of_apache(tmp_path: Path, size: int) -> None:
     check_suite("apache", size, tmp_path, ALL)

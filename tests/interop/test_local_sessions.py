@@ -10,9 +10,9 @@ from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
 
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, request, set_data
 from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import EphemeralOnLocalSessionError
 from zkstore.wire.opcodes import Opcode
 

@@ -12,8 +12,8 @@ from subprocess import PIPE, Popen
 import pytest
 
 from tests.interop.processes import ENVIRONMENT
-from tests.interop.raw import RawClient, create, request
 from tests.waiting import wait_until
+from tools.harness.raw_client import RawClient, create, request
 from zkstore.errors import SystemFailureError
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest

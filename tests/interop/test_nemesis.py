@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tools.proofs.engine.faults import KINDS
-from tools.proofs.nemesis.case import NemesisCase
-from tools.proofs.nemesis.run import run
+from tools.crash.nemesis.case import NemesisCase
+from tools.crash.nemesis.run import run
+from tools.harness.real_runs.faults import KINDS
 from zkstore.errors import ConfigError
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]

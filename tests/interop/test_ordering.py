@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, get_data, set_data
+from tools.harness.raw_client import RawClient, create, get_data, set_data
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_NOTIFICATION
 from zkstore.wire.responses import DataResponse

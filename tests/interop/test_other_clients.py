@@ -16,10 +16,10 @@ import pytest
 from tests import npm
 from tests.interop.c_library import EPHEMERAL, NAME, SEQUENTIAL, CClient, Event
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, set_data
 from tests.interop.shells import OpenShell
 from tests.trials import missing
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import RawClient, set_data
 from zkstore.model.watches import EventType
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]

@@ -23,8 +23,8 @@ import pytest
 
 from tests.interop.conftest import StartServer
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
-from tests.interop.raw import RawClient, create, set_data
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create, set_data
 from zkstore.testing.ports import free_ports
 from zkstore.version import VERSION
 

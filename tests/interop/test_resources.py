@@ -13,8 +13,8 @@ from kazoo.exceptions import KazooException
 
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create, greeting
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import RawClient, create, greeting
 from zkstore.failpoints import VARIABLE
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]

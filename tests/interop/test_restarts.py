@@ -12,8 +12,8 @@ from kazoo.retry import KazooRetry
 
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
-from tests.interop.raw import RawClient, create
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
@@ -164,7 +164,7 @@ def test_a_reconnect_takes_the_session_from_the_older_connection(server: ServerP
 
 
 def test_a_client_that_knows_of_a_later_time_is_sent_away_unheard(server: ServerProcess) -> None:
-    from tests.interop.raw import greeting
+    from tools.harness.raw_client import greeting
 
     with RawClient(server.port) as client:
         client.send(greeting(last_zxid=1 << 40))

@@ -22,7 +22,7 @@ from tests.interop.conftest import StartServer
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
 from tests.interop.shells import zkcli
 from tests.waiting import DEADLINE_S, wait_until
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 

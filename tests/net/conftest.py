@@ -12,8 +12,8 @@ from typing import Any, Final
 import pytest
 from trio.testing import MockClock
 
-from tests.interop.raw import Reply, create, greeting
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
+from tools.harness.raw_client import Reply, create, greeting
 from zkstore.model.tree import Tree
 from zkstore.net.certificates import Certificates
 from zkstore.net.client_port import ClientPort

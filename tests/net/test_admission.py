@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.raw import create, greeting, request
 from tests.net.conftest import Caller, MakeWorld, World
 from tests.waiting import wait_until
+from tools.harness.raw_client import create, greeting, request
 from zkstore.net import tcp_state
 from zkstore.wire.opcodes import XID_PING, Opcode
 

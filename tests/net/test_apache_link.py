@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.apache.ensemble import Ensemble
-from tests.apache.leader import Leader
 from tests.apache.observation import Observation
 from tests.authority import Authority
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
 from zkstore.apache.interpreter import Interpreter
 from zkstore.apache.quorum_login import QuorumLogin
 from zkstore.configuration.config import load

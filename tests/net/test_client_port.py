@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from tests.interop.raw import create, get_data, greeting, request, set_data
 from tests.net.conftest import Caller, MakeWorld, World
+from tools.harness.raw_client import create, get_data, greeting, request, set_data
 from zkstore import limits
 from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import XID_NOTIFICATION, XID_PING, Opcode

@@ -24,7 +24,7 @@ from pyasn1.codec.der import decoder, encoder
 from pyasn1_modules import rfc5208
 
 from tests.authority import Authority, parts
-from tools.contestants import BRIEF_JAVA
+from tools.harness.servers.under_test import BRIEF_JAVA
 from zkstore.errors import ConfigError
 from zkstore.net.key_stores import AUTHORITY, REVOCATIONS, KeyFile, PemKind, load_identity, load_trust
 

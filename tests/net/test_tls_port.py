@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.authority import ORGANIZATION, Authority
-from tests.interop.raw import create, get_data, greeting, request, set_data
 from tests.net.conftest import Caller, World
+from tools.harness.raw_client import create, get_data, greeting, request, set_data
 from zkstore.net.certificates import Certificates, TlsSettings
 from zkstore.net.connection import PortSettings
 from zkstore.net.listeners import ClientAuth, Encryption

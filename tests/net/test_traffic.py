@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.interop.raw import create, get_data, set_data
 from tests.net.conftest import Caller, World
+from tools.harness.raw_client import create, get_data, set_data
 from zkstore.net import traffic
 
 

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from tests.interop.raw import create, get_data, greeting, set_data
 from tests.net.conftest import World
 from tests.trials import trials
+from tools.harness.raw_client import create, get_data, greeting, set_data
 from zkstore import limits, quick
 from zkstore.net.connection import Connection, PortSettings
 

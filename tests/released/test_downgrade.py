@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.waiting import DEADLINE_S, wait_until
-from tools import archives
+from tools.harness import old_releases
 from zkstore.cli.main import main as zkstore
 from zkstore.model.acl import digest_id
 from zkstore.testing.ports import free_ports
@@ -34,7 +34,7 @@ class Servers:
     def __init__(self, home: Path, released: Path) -> None:
         (home / "sitecustomize.py").write_text(HASTE)
         self._home = home
-        self._codes = {"released": released, "today": Path(f"{home}{os.pathsep}{archives.ROOT}")}
+        self._codes = {"released": released, "today": Path(f"{home}{os.pathsep}{old_releases.ROOT}")}
         self._ports = free_ports(9)
         lines = [f"server.{n}=127.0.0.1:{self._ports[n + 2]}:{self._ports[n + 5]};{self._ports[n - 1]}" for n in IDS]
         settings = ["tickTime=500", "initLimit=40", "syncLimit=20", "4lw.commands.whitelist=*"]
@@ -49,7 +49,7 @@ class Servers:
         with (self._home / f"log{number}").open("ab") as log:
             self._running[number] = subprocess.Popen(
                 [sys.executable, "-m", "zkstore", "serve", *places],
-                env=archives.importing(self._codes[release]),
+                env=old_releases.importing(self._codes[release]),
                 stdout=log,
                 stderr=log,
             )
@@ -87,7 +87,7 @@ class Servers:
     [
         # CI tries each release and each way once.
         pytest.param(how, release, marks=() if (age + way) % 2 else pytest.mark.long)
-        for age, release in enumerate(archives.RELEASES)
+        for age, release in enumerate(old_releases.RELEASES)
         for way, how in enumerate((signal.SIGTERM, signal.SIGKILL))
     ],
     ids=lambda value: getattr(value, "name", None),
@@ -117,7 +117,7 @@ def test_an_ensemble_that_has_gone_over_goes_back_to_a_release(
             servers.replace(number, "today")
         wait_until(lambda: status() == (6, False))
         assert zkstore(["shell", "--server", servers.hosts, "create", "/kept", "by all"]) == 0
-        if release == archives.RELEASES[0]:  # The later ones speak version 6.
+        if release == old_releases.RELEASES[0]:  # The later ones speak version 6.
             assert zkstore(["downgrade", servers.hosts, "--timeout", "30000"]) == 0
             wait_until(lambda: status() == (5, True))
         for number in servers.leader_last():

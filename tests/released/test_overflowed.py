@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tools import archives
-from tools.overflow_samples import OVERFLOWED, QUEUE
+from tools.harness import old_releases
+from tools.release.overflow_samples import OVERFLOWED, QUEUE
 from zkstore.cli.main import main as zkstore
 from zkstore.testing.servers import Server
 
@@ -30,7 +30,7 @@ def home(tmp_path: Path) -> Path:
     """Everything unpacked."""
     for archive in OVERFLOWED.glob("*.tar.gz"):
         with tarfile.open(archive) as packed:
-            archives.unpack(packed, tmp_path)
+            old_releases.unpack(packed, tmp_path)
     return tmp_path
 
 
@@ -58,11 +58,11 @@ def test_its_past_can_be_seen(home: Path, capsys: pytest.CaptureFixture[str]) ->
 @pytest.mark.parametrize("way", ["crashed", "stopped", "restored", "in lines"])
 def test_the_first_release_says_that_a_newer_one_is_needed(home: Path, way: str) -> None:
     try:
-        code = archives.code_of("82d0f0f", home)
-    except archives.NoHistoryError as error:
+        code = old_releases.code_of("82d0f0f", home)
+    except old_releases.NoHistoryError as error:
         pytest.skip(str(error))
     command = EVERY_WAY[way].format(kept=OVERFLOWED, home=home).split() or ["serve", "--client-port", "0", "--data-dir"]
     run = [sys.executable, "-m", "zkstore", *command, str(home / way)]
-    found = subprocess.run(run, env=archives.importing(code), cwd=home, capture_output=True, text=True, check=False)
+    found = subprocess.run(run, env=old_releases.importing(code), cwd=home, capture_output=True, text=True, check=False)
     assert found.returncode == 1
     assert "this zkstore reads" in found.stderr or "written by a newer zkstore" in found.stderr, found.stderr

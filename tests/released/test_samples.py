@@ -11,11 +11,10 @@ from typing import Any
 
 import pytest
 
-from tests.exchange.filling import everything
 from tests.exchange.held import check_znodes
-from tests.exchange.make_samples import as_json
-from tools import archives
-from tools.release_samples import SUPER_DIGEST
+from tools.harness import old_releases
+from tools.harness.sample_tree import as_json, everything
+from tools.release.samples import SUPER_DIGEST
 from zkstore.cli.main import main as zkstore
 from zkstore.inspection.source import open_source
 from zkstore.model.paths import CONFIG
@@ -23,19 +22,19 @@ from zkstore.model.record import data_of, stat_of
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Ensemble, Server
 
-RELEASED = [archives.SAMPLES / release for release in archives.RELEASES]
+RELEASED = [old_releases.SAMPLES / release for release in old_releases.RELEASES]
 every_release = pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.name)
 
 
 def unpacked(release: Path, name: str, home: Path) -> tuple[Path, dict[str, Any]]:
     """A data directory, and what clients saw there."""
     with tarfile.open(release / f"{name}.tar.gz") as archive:
-        archives.unpack(archive, home)
+        old_releases.unpack(archive, home)
     return home / name, json.loads((release / f"{name}.json").read_text())
 
 
 def test_no_release_with_samples_is_left_out() -> None:
-    assert set(archives.SAMPLES.iterdir()) == set(RELEASED)
+    assert set(old_releases.SAMPLES.iterdir()) == set(RELEASED)
 
 
 @every_release

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tools import archives
-from tools.surface import Surface, missing, surface
+from tools.harness import old_releases
+from tools.release.surface import Surface, missing, surface
 
-RELEASED = [archives.SAMPLES / release for release in archives.RELEASES]
+RELEASED = [old_releases.SAMPLES / release for release in old_releases.RELEASES]
 
 
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.name)

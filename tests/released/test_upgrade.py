@@ -1,6 +1,6 @@
 """The released code itself beside today's: an ensemble is upgraded and goes back, server by server, while it serves.
 
-What the clients see is recorded, and judged with the servers' logs by all the rules of `tools.proofs.checkers`. How
+What the clients see is recorded, and judged with the servers' logs by all the rules of `tools.harness.checkers`. How
 long writes stand still meanwhile depends on the machine: `tools/upgrades.py` says it.
 """
 
@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tools import archives
-from tools.proofs.nemesis.upgrading import Upgraded, upgrade
+from tools.crash.nemesis.rolling_upgrade import Upgraded, upgrade
+from tools.harness import old_releases
 from zkstore.version import VERSION
 
 pytestmark = [pytest.mark.heavy, pytest.mark.first]
@@ -37,7 +37,7 @@ def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) ->
     return upgraded
 
 
-@pytest.mark.parametrize("release", archives.RELEASES)
+@pytest.mark.parametrize("release", old_releases.RELEASES)
 def test_servers_are_upgraded_and_go_back_one_by_one_while_clients_write(
     tmp_path: Path, released_code: Callable[[str], Path], release: str
 ) -> None:
@@ -45,7 +45,7 @@ def test_servers_are_upgraded_and_go_back_one_by_one_while_clients_write(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", archives.RELEASES)
+@pytest.mark.parametrize("release", old_releases.RELEASES)
 @pytest.mark.parametrize(("seed", "first"), list(enumerate(ORDERS)))
 def test_every_order_will_do_again_and_again(
     tmp_path: Path, released_code: Callable[[str], Path], release: str, seed: int, first: tuple[int, ...]

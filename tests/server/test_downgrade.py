@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.waiting import wait_until
-from tools.overflow_samples import QUEUE, import_queue
+from tools.release.overflow_samples import QUEUE, import_queue
 from zkstore import limits
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Client, connect

@@ -14,8 +14,8 @@ import pytest
 import trio
 from pytest_trio import trio_fixture
 
-from tests.interop.raw import Reply, create, get_data, greeting, request
 from tests.waiting import DEADLINE_S, until
+from tools.harness.raw_client import Reply, create, get_data, greeting, request
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.inspection.source import open_source

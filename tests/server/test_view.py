@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.interop.raw import RawClient, create, get_data, greeting
 from tests.model.test_quotas import Workshop
 from tests.replica.ensemble import Ensemble
+from tools.harness.raw_client import RawClient, create, get_data, greeting
 from zkstore import limits
 from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig

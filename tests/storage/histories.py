@@ -8,7 +8,7 @@ from pathlib import Path
 import lmdb
 from hypothesis import strategies as st
 
-from tools.proofs.sweeping import sample
+from tools.crash.corruption import sample_store
 from zkstore.errors import StorageError
 from zkstore.model.apply import apply_segment
 from zkstore.model.origins import OriginNote
@@ -85,7 +85,7 @@ class History:
 
     def checkpoint(self, store: Store) -> None:
         """Bring the store's checkpoint to where the history is, as the server does."""
-        sample.checkpoint(self.tree, store)
+        sample_store.checkpoint(self.tree, store)
 
 
 def same(tree: Tree, other: Tree) -> bool:

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 import trio
 
-from tests.apache.ensemble import MEMBERS, Ensemble
 from tests.authority import Authority
 from tests.server.member.test_observed import Voter, records
 from tests.waiting import wait_until
+from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
 from zkstore.cli import local_servers
 from zkstore.cli.takeover import plan
 from zkstore.cli.takeover.course import NewServers

@@ -1,8 +1,7 @@
 """Where zkstore deliberately does not answer as Apache ZooKeeper 3.8.0 does, and why.
 
-The manual's page shows them; `tools/proofs/differential/rules.py` says what a comparison makes of each, by its name
-here.
-`CONFIGURATION` has what is read otherwise in files and variables.
+The manual's page shows them; `tools/apache/differential/known_differences.py` says what a comparison makes of each, by
+its name here. `CONFIGURATION` has what is read otherwise in files and variables.
 """
 
 from __future__ import annotations

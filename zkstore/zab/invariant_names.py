@@ -4,7 +4,7 @@ I1 to I10 are the properties of Zab's published models: leadership, prefix consi
 order, local and global primary order, primary integrity. The others are what disks, sessions, reconfigurations and
 restarts add. R2 to R17 are rules that each server keeps so that they hold.
 
-A single server can check few of them. In a simulated world `tools/proofs/checkers` sees all of them and checks
+A single server can check few of them. In a simulated world `tools/harness/checkers` sees all of them and checks
 the rest.
 """
 

@@ -18,7 +18,7 @@ from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
 from tests.exchange.held import loaded
 from tests.waiting import DEADLINE_S
-from tools.apache_trees import TreeContent
+from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, Restoring
 from zkstore.configuration.config import Config
 from zkstore.exchange.apache import snapshot_writer

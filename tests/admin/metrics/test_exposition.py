@@ -14,8 +14,8 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.admin.metrics.names import DRAWN, FURTHER, OF_BEANS
-from tests.interop.raw import RawClient, create, get_data, greeting, set_data
 from tests.server.test_view import World
+from tools.harness.raw_client import RawClient, create, get_data, greeting, set_data
 from zkstore.admin.metrics.exposition import text
 from zkstore.admin.metrics.process import Process
 from zkstore.server.metrics.metric import COUNTER

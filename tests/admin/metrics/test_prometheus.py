@@ -19,8 +19,8 @@ import pytest
 
 from tests.admin.metrics.names import DRAWN, FURTHER
 from tests.admin.metrics.official import OFFICIAL
-from tests.interop.raw import RawClient, create, get_data, set_data
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.raw_client import RawClient, create, get_data, set_data
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 

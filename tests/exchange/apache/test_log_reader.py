@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.apache import written
+from tools.harness.fake_apache import written
 from zkstore.errors import DamageError
 from zkstore.exchange.apache import layout, recovery
 from zkstore.exchange.apache.log_reader import REPEATED

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.servers import Server, shown
 from tests.trials import trials
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server, shown
 from zkstore.apache import conversion
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.exchange.apache import layout, recovery

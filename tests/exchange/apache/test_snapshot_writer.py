@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.servers import Server, copied, shown
 from tests.exchange.held import loaded
 from tests.trials import trials
-from tools.apache_trees import TreeContent
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server, copied, shown
+from tools.harness.servers.apache_data import TreeContent
 from zkstore.apache import conversion
 from zkstore.apache.tree import ApacheTree
 from zkstore.errors import DamageError, DirectoryUnusableError

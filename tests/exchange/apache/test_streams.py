@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.apache import written
-from tests.apache.servers import Server, shown
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server, shown
 from zkstore.errors import DamageError
 from zkstore.exchange.apache import snapshot_reader, streams
 from zkstore.exchange.apache.layout import ApacheFile

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.raw import RawClient, create, set_data
+from tools.harness.raw_client import RawClient, create, set_data
 from zkstore.model.acl import Identity
 from zkstore.server.audit import log as audit_log
 from zkstore.server.audit.events import AuditEvent

@@ -11,8 +11,8 @@ from typing import Any, cast
 
 import pytest
 
-from tests.interop.raw import Reply, create, greeting
 from tests.waiting import DEADLINE_S
+from tools.harness.raw_client import Reply, create, greeting
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica.conversation import Conversation

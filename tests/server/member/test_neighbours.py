@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 import trio
 
-from tests.interop.raw import create, get_data, request, set_data
-from tests.interop.raw import greeting as greet
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tests.server.test_service import Client
 from tests.storage.histories import History, flip
 from tests.waiting import DEADLINE_S, until
+from tools.harness.raw_client import create, get_data, request, set_data
+from tools.harness.raw_client import greeting as greet
 from zkstore import limits
 from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig

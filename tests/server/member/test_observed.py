@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.apache import written
-from tests.apache.ensemble import Ensemble
-from tests.apache.leader import Leader
-from tests.apache.servers import copied
 from tests.waiting import wait_until
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
+from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion
 from zkstore.errors import DiskFullError
 from zkstore.net.peers.dials import Backoff

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import tools.image
-from tests.apache import written
 from tests.authority import Authority
+from tools.harness.fake_apache import written
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
 from zkstore.configuration.config import Config, load

@@ -1,0 +1,50 @@
+"""The benchmark's three servers at work."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tools.bench.measures.three_servers import LOADS, write_many, zxid_of
+from tools.harness.load import Address, parse_addresses
+from tools.harness.load_requests import MODES
+from tools.harness.servers import under_test
+from tools.harness.servers.ensemble_under_test import ContestingEnsemble
+from tools.harness.servers.under_test import CHECKOUT
+
+
+def test_every_load_has_a_mode_of_the_generator() -> None:
+    assert {mode for mode, *_ in LOADS} <= set(MODES)
+
+
+def test_its_program_is_that_for_one_server_with_three() -> None:
+    program = CHECKOUT / "tools/ensemble_benchmark.py"
+    shown = subprocess.run([sys.executable, program, "--help"], capture_output=True, text=True, check=True).stdout
+    assert "of loads,failover,catchup,big" in " ".join(shown.split())
+
+
+def test_addresses_are_listed_with_commas() -> None:
+    expected: list[Address] = [("a", 1), ("b", 2)]
+    assert parse_addresses("a:1,b:2") == expected
+    with pytest.raises(ValueError, match="'b' is not HOST:PORT"):
+        parse_addresses("a:1,b")
+
+
+@pytest.mark.heavy
+@pytest.mark.interop
+def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -> None:
+    with ContestingEnsemble(under_test.zkstore(), tmp_path) as ensemble:
+        leader = ensemble.wait_until_serving()
+        assert write_many(ensemble.addresses[leader], 1500) >= 1500
+        follower = (leader + 1) % 3
+        assert zxid_of(ensemble, follower) > 0
+        ensemble.kill(leader, signal.SIGKILL)
+        ensemble.wait_for_a_write(but=leader)
+        ensemble.wait_for_end(leader)
+        ensemble.start(leader)
+        ensemble.wait_until_serving()
+        assert ensemble.memory().resident_mib > 0

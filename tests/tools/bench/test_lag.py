@@ -1,0 +1,50 @@
+"""How late a txn is seen elsewhere, and the trees that Apache's servers begin with where that is measured."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tools.bench import lag
+from tools.bench.lag import LagTally
+from tools.harness.load_requests import Nodes
+from tools.harness.servers import apache_data, under_test
+from tools.harness.servers.under_test import RunningServer
+from zkstore.apache import conversion
+from zkstore.exchange.apache import layout, snapshot_reader
+
+
+def test_a_txn_is_late_from_its_answer_until_a_reader_meets_its_zxid() -> None:
+    tally = LagTally()
+    tally.answered([5, 6], 1.0)
+    tally.seen(5, 1.002)
+    assert tally.waits
+    tally.answered([7], 1.003)
+    tally.seen(8, 1.004)
+    tally.answered([8], 1.005)  # the reader was told first
+    assert not tally.waits
+    assert sorted(round(lag_us, -2) for lag_us in tally.counts) == [0, 1000, 2000, 4000]
+
+
+@pytest.mark.heavy
+def test_every_set_is_followed_until_it_is_seen(tmp_path: Path) -> None:
+    with RunningServer(under_test.zkstore(), tmp_path) as server:
+        server.wait_until_answers()
+        result = lag.run(server.address, server.address, 500, 0.4)
+        assert server.processor_s() > 0
+        assert server.peak_mib() >= server.memory().resident_mib
+    assert 0 < result.txns <= 200
+    assert result.p50_ms <= result.p99_ms <= result.longest_ms
+
+
+@pytest.mark.parametrize("parents", [0, 3])
+def test_servers_begin_with_the_same_znodes(tmp_path: Path, parents: int) -> None:
+    nodes = Nodes(12, parents)
+    homes = [tmp_path / "1", tmp_path / "2"]
+    apache_data.write(homes, nodes, 10)
+    first, second = (snapshot_reader.read(layout.find(home).snapshots[0], lambda _: None) for home in homes)
+    assert first.digest is not None
+    assert first.tree.wrapped_digest == second.tree.wrapped_digest == first.digest.digest
+    records = conversion.convert(first.tree).records
+    assert all(records[nodes.path(number)][4:14] == b"x" * 10 for number in range(12))

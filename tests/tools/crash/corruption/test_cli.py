@@ -1,0 +1,45 @@
+"""The damage sweep's command line, and what it says."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tools.crash.corruption import cli
+from tools.crash.corruption.damage import DirectoryDamage
+from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.trial import HEALED, RIGHT, WRONG, Run, TrialResult
+
+
+def test_all_is_well_with_a_table_of_what_came_of_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    arguments = ["--only", "format", "--kind", "byte", "--every", "400", "--flips", "0", "--directory", str(tmp_path)]
+    assert cli.main(arguments) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0].split() == ["file", "damage", *RIGHT, "wrong"]
+    assert lines[-1].endswith("; 0 of them went wrong")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_what_goes_wrong_is_told(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def attempts(
+        sample: Sample, damages: Iterable[DirectoryDamage], scratch: Path, *, run: Run, parallel: int
+    ) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
+        for damage in damages:
+            is_wrong = damage.kind == "missing"
+            yield damage, TrialResult(WRONG, "a znode is not there") if is_wrong else TrialResult(HEALED, "")
+
+    monkeypatch.setattr(cli, "attempts", attempts)
+    monkeypatch.setattr(cli, "_PROGRESS_S", float("inf"))
+    arguments = ["--only", "tree/data", "--flips", "0", "--json", "--directory", str(tmp_path)]
+    assert cli.main(arguments) == 1
+    captured = capsys.readouterr()
+    report = json.loads(captured.out)
+    assert ["tree/data.mdb", "missing", "wrong", 2] in report["counts"]
+    assert report["wrong"][0] == "tree/data.mdb, missing, after an orderly stop: wrong: a znode is not there"
+    told = [line for line in captured.err.splitlines() if "file system" not in line]
+    assert told == report["wrong"]

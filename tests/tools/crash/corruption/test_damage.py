@@ -1,0 +1,70 @@
+"""Damage: what is spoilt, and that nothing is left out."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from tools.crash.corruption.damage import DirectoryDamage, damages, unreadable
+from tools.crash.corruption.sample_store import Sample
+
+
+@pytest.fixture(scope="module", params=[True, False], ids=["stopped", "killed"])
+def sample(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sample:
+    return Sample(tmp_path_factory.mktemp("damage"), is_clean=request.param)
+
+
+@pytest.fixture(scope="module")
+def all_(sample: Sample) -> list[DirectoryDamage]:
+    return list(damages(sample, Random(0), flips=200))
+
+
+def test_every_file_is_spoilt_in_every_way(sample: Sample, all_: list[DirectoryDamage]) -> None:
+    kinds: dict[str, set[str]] = {}
+    for damage in all_:
+        kinds.setdefault(damage.file, set()).add(damage.kind)
+    assert set(sample.files) <= set(kinds)
+    whole = {"missing", "empty", "foreign", "random", "zeros", "truncated"}
+    assert all(whole <= kinds[file] for file in sample.files)
+    log = {"meta bit", "page's head", "failing read", "half a page", "page turned over", "another's"}
+    assert log <= kinds["log/data.mdb"]
+    assert "older" in kinds["log/data.mdb"] | kinds["log/journal"]
+    assert {file for file in kinds if file.startswith("snapshots")}
+
+
+def test_every_bit_that_lmdb_reads_of_its_metadata_is_turned_over(sample: Sample, all_: list[DirectoryDamage]) -> None:
+    for file in ("log/data.mdb", "tree/data.mdb"):
+        turned = [damage for damage in all_ if (damage.file, damage.kind) == (file, "meta bit")]
+        assert len({damage.changes for damage in turned}) == 2 * (168 * 8 + 4096 - 168)
+
+
+def test_every_damage_changes_something(sample: Sample, all_: list[DirectoryDamage]) -> None:
+    for damage in all_:
+        for file, content, at in damage.changes:
+            was = sample.files.get(file)
+            if at is not None and was is not None and content is not None:
+                was = was[at : at + len(content)]
+            assert content != was, damage
+
+
+def test_a_snapshot_is_spoilt_where_it_is_needed(all_: list[DirectoryDamage]) -> None:
+    spoilt = [damage for damage in all_ if damage.is_read]
+    assert {damage.file.partition("/")[0] for damage in spoilt} == {"snapshots"}
+    assert all(damage.changes[-1] == ("tree/data.mdb", None, None) for damage in spoilt)
+
+
+def test_every_part_is_brought_back_or_lost_in_every_combination(sample: Sample, all_: list[DirectoryDamage]) -> None:
+    told = {damage.file for damage in all_ if damage.kind == "mixture"}
+    assert {"log/ older", "tree/ older", "snapshots/ missing", "log/ older, tree/ older"} <= told
+    assert len(told) > 3**3
+    may_be_older = {damage.file for damage in all_ if damage.may_be_older}
+    assert all("log/ older" in text and "tree/" in text and "snapshots/" in text for text in may_be_older)
+    assert may_be_older
+
+
+def test_no_page_is_left_readable(sample: Sample) -> None:
+    pages = Counter(damage.file for damage in unreadable(sample))
+    assert pages["log/data.mdb"] == len(sample.files["log/data.mdb"]) // 4096
+    assert set(pages) == {file for file in sample.files if file != "clean"}

@@ -1,0 +1,159 @@
+"""What comes of damage: a start and `verify` find it, the ways back work, and the judge would see if they did not."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.trials import PART, trials
+from tools.crash.corruption import bad_page, trial
+from tools.crash.corruption.damage import PAGE_BYTES, DirectoryDamage, FileChange, damages, unreadable
+from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.trial import CRASHED, HEALED, LATER, OLDER, REFUSED, RIGHT, SAME, attempt, attempts
+from zkstore.cli.main import main as zkstore
+from zkstore.storage import image, recovery
+from zkstore.storage.lmdb_file import structure
+from zkstore.storage.recovery import Recovered
+from zkstore.storage.store import Store
+
+NONE = DirectoryDamage("format", "none")
+"""A copy as it was."""
+
+
+@pytest.fixture(scope="module", params=[True, False], ids=["stopped", "killed"])
+def sample(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sample:
+    return Sample(tmp_path_factory.mktemp("damage"), is_clean=request.param)
+
+
+def gone(file: str) -> DirectoryDamage:
+    return DirectoryDamage(file, "missing", (FileChange(file, None),))
+
+
+def test_an_undamaged_copy_is_what_was_written(sample: Sample, tmp_path: Path) -> None:
+    found = attempt(sample, NONE, tmp_path)
+    assert (found.outcome, found.text) == (SAME, "")
+
+
+def test_whatever_is_spoilt_a_start_finds_it_and_names_it(sample: Sample, tmp_path: Path) -> None:
+    """Some of all damages, chosen anew whenever there is another number of them."""
+    every = list(damages(sample, Random(1), flips=100))
+    kinds: dict[tuple[str, str], DirectoryDamage] = {}
+    for damage in Random(len(every)).sample(every, len(every)):
+        kinds.setdefault((damage.file, damage.kind) if damage.kind != "mixture" else ("", damage.kind), damage)
+    chosen = [*kinds.values(), *every[:: len(every) // trials(40)]]
+    tried = list(attempts(sample, chosen, tmp_path, run=zkstore))
+    assert len(tried) == len(chosen)
+    for damage, found in tried:
+        assert found.outcome in RIGHT, (damage.file, damage.kind, found)
+    assert {SAME, HEALED, REFUSED} <= {found.outcome for _, found in tried}
+
+
+def test_some_of_the_pages_that_cannot_be_read_are_a_sentence_and_no_signal(sample: Sample, tmp_path: Path) -> None:
+    if not bad_page.can_be_had(tmp_path / "page"):
+        pytest.skip("no file system can be mounted here")
+    outcomes: Counter[str] = Counter()
+    for damage, found in attempts(sample, list(unreadable(sample))[:: 9 * PART], tmp_path, run=zkstore):
+        assert found.outcome in RIGHT, (damage.file, damage.unreadable, found)
+        outcomes[found.outcome] += 1
+    assert outcomes[HEALED] + outcomes[REFUSED] > 0
+
+
+@pytest.mark.parametrize(
+    ("file", "outcome", "text"),
+    [
+        ("log/data.mdb", REFUSED, "the file is missing, though"),
+        ("log/generation", REFUSED, "the log's generation cannot be read"),
+        ("tree/data.mdb", HEALED, "The checkpoint cannot be used"),
+        ("format", REFUSED, "there is a log beside it"),
+    ],
+)
+def test_a_missing_file_is_told_with_a_way_back_that_works(
+    sample: Sample, tmp_path: Path, file: str, outcome: str, text: str
+) -> None:
+    found = attempt(sample, gone(file), tmp_path, zkstore)
+    assert found.outcome == outcome
+    assert text in found.text
+
+
+def test_old_history_that_is_damaged_is_told_of_when_it_is_read(sample: Sample, tmp_path: Path) -> None:
+    places = [found.start() for found in re.finditer(b"data 3", sample.files["log/data.mdb"])]
+    spoilt = tuple(FileChange("log/data.mdb", b"D", at) for at in places)  # one of them counts
+    found = attempt(sample, DirectoryDamage("log/data.mdb", "bit", spoilt), tmp_path)
+    assert found.outcome == LATER
+    assert "checksum does not fit" in found.text
+
+
+def test_a_whole_backup_that_is_older_is_what_it_is(sample: Sample, tmp_path: Path) -> None:
+    whole = {damage.file: damage for damage in damages(sample, Random(0), 0) if damage.may_be_older}
+    damage = next(damage for text, damage in whole.items() if "missing" not in text and "format" not in text)
+    assert attempt(sample, damage, tmp_path).outcome == OLDER
+
+
+def test_a_page_that_would_end_the_process_counts_as_a_crash_and_the_others_are_tried(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without the look at the file LMDB takes the process with it, over a flag in its metadata."""
+    monkeypatch.setattr(structure, "check", lambda file: None)
+    content = sample.files["log/data.mdb"]
+    flags = [
+        DirectoryDamage("log/data.mdb", "bit", (FileChange("log/data.mdb", bytes([content[at] ^ 4]), at),))
+        for at in (44, PAGE_BYTES + 44)
+    ]
+    found = list(attempts(sample, [NONE, *flags, NONE], tmp_path))
+    assert [damage for damage, _ in found] == [NONE, *flags, NONE]
+    assert CRASHED in [each.outcome for _, each in found[1:3]]
+    assert found[0][1].outcome == found[3][1].outcome == SAME
+
+
+def test_a_start_that_does_not_end_counts_as_hung(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trial, "_PATIENCE_S", 0.2)
+    monkeypatch.setattr(image, "load", lambda *_: time.sleep(60))
+    assert attempt(sample, NONE, tmp_path).outcome == trial.HUNG
+
+
+def test_another_tree_than_was_written_counts_as_wrong(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    recover = Store.recover
+
+    def forgetful(store: Store, *, committed_only: bool = False) -> Recovered:
+        recovered = recover(store, committed_only=committed_only)
+        del recovered.tree.records[next(path for path in recovered.tree.records if path.startswith(b"/n"))]
+        return recovered
+
+    monkeypatch.setattr(Store, "recover", forgetful)
+    assert attempt(sample, NONE, tmp_path).outcome == trial.WRONG
+
+
+def test_an_exception_without_a_sentence_counts_as_a_traceback(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(image, "load", lambda *_: 1 / 0)
+    found = attempt(sample, NONE, tmp_path)
+    assert found.outcome == trial.TRACEBACK
+    assert "ZeroDivisionError" in found.text
+
+
+def test_a_refusal_without_a_way_back_and_one_whose_command_fails_are_wrong(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_WAY_BACK
+    monkeypatch.setattr(recovery, "add_repair_advice", lambda error, directory: None)
+    found = attempt(sample, gone("log/generation"), tmp_path, zkstore)
+    assert found.outcome == trial.NO_WAY_BACK
+    assert "it names no command" in found.text
+
+
+def test_damage_that_verify_passes_over_is_wrong(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    verify = trial.verify
+    monkeypatch.setattr(trial, "verify", lambda root: verify(root)._replace(findings=[], awaiting=0))
+    assert attempt(sample, gone("tree/data.mdb"), tmp_path).outcome == trial.UNFOUND

@@ -1,0 +1,72 @@
+"""The sweep over failpoints: every one has its trials, and some of them are made here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tools.crash.failpoints import trial as trial_module
+from tools.crash.failpoints.loads import LOADS, Load, ensemble, later_life, life, servers_of
+from tools.crash.failpoints.trial import Play, trials
+from tools.harness.servers.fork_server import Nursery
+from zkstore.failpoints import FAILPOINTS
+
+pytestmark = pytest.mark.interop
+
+_SOME: tuple[tuple[str, str, Load], ...] = (
+    ("log.journal.before_sync", "crash", later_life),
+    ("log.journal.before_sync", "fail(EIO)@1-3", life),
+    ("log.settle.after_sync", "crash", later_life),
+    ("discovery.promise.after", "crash", ensemble),
+)
+
+
+@pytest.fixture
+def nursery() -> Iterator[Nursery]:
+    made = Nursery()
+    yield made
+    made.close()
+
+
+def run(trial: tuple[str, str, Load], root: Path, nursery: Nursery) -> trial_module.PlayOutcome:
+    outcome = Play(*trial, root, nursery).run()
+    assert outcome.problems == []
+    assert outcome.has_struck
+    assert outcome.answered > 0
+    return outcome
+
+
+@pytest.mark.parametrize("trial", _SOME, ids=lambda trial: f"{trial[0]}={trial[1]}-{trial[2].__name__}")
+@pytest.mark.heavy
+def test_nothing_is_lost_at_these_places(trial: tuple[str, str, Load], tmp_path: Path, nursery: Nursery) -> None:
+    outcome = run(trial, tmp_path, nursery)
+    assert outcome.refused == (trial[1] == "fail(EIO)@1-3")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", FAILPOINTS)
+def test_nothing_is_lost_at_any_place(name: str, tmp_path: Path, nursery: Nursery) -> None:
+    for number, trial in enumerate(trials(name)):
+        root = tmp_path / str(number)
+        root.mkdir()
+        run(trial, root, nursery)
+
+
+def test_every_place_is_tried_with_a_crash_a_delay_and_its_errors() -> None:
+    for name, failpoint in FAILPOINTS.items():
+        actions = [action for _, action, _ in trials(name)]
+        assert {"crash", "delay(250)@1-4"} <= set(actions)
+        assert any(action.startswith("fail") for action in actions) == bool(failpoint.errors)
+
+
+def test_every_load_is_of_some_failpoint() -> None:
+    used = {load for name in FAILPOINTS for _, _, load in trials(name)}
+    assert used == {load for loads in LOADS.values() for load in loads}
+    assert {servers_of(load) for load in used} == {1, 3}
+
+
+def test_a_failpoint_that_is_never_reached_is_a_problem(tmp_path: Path, nursery: Nursery) -> None:
+    outcome = Play("election.lead", "crash", life, tmp_path, nursery).run()
+    assert outcome.problems == ["the load never comes there"]

@@ -1,0 +1,199 @@
+"""A checker that finds nothing proves nothing: bugs put into the real storage, each of which a cut must show."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import lmdb
+import pytest
+
+from tools.crash.powercut import loads
+from tools.crash.powercut.campaign import Campaign
+from zkstore import system
+from zkstore.errors import DiskFullError
+from zkstore.storage import checkpoint, durable_files, env, journal, large_files, quarantine, retention, snapshots
+from zkstore.storage.env import Environment
+from zkstore.storage.journal import Journal
+from zkstore.storage.lmdb_file import way_back
+from zkstore.storage.log import Log
+from zkstore.storage.retention import DropLog, DropSnapshot, Holdings
+from zkstore.storage.snapshots import Snapshots
+
+Patch = pytest.MonkeyPatch
+
+IMAGES_MAX = 1_500
+
+
+def nothing(*_: object, **__: object) -> None:
+    """In place of a step that was forgotten."""
+
+
+def _a_direct_write_that_is_taken_for_safe(patch: Patch) -> None:
+    def write_direct(self: Journal, pages: bytes, at: int) -> int:
+        written = writing(self, pages, at)
+        if written and at:
+            patch.setattr(os, "fdatasync", lambda _: patch.setattr(os, "fdatasync", syncing))
+        return written
+
+    writing, syncing = Journal._write_direct, os.fdatasync
+    patch.setattr(Journal, "_write_direct", write_direct)
+
+
+def _an_append_that_does_not_wait_for_the_disk(patch: Patch) -> None:
+    def write(self: Journal, key: bytes, rows: bytes) -> None:
+        with patch.context() as once:
+            once.setattr(os, "fdatasync", nothing)
+            writing(self, key, rows)
+
+    writing = Journal.write
+    patch.setattr(Journal, "write", write)
+
+
+def _a_table_that_does_not_wait_for_the_disk(patch: Patch) -> None:
+    _open_with(patch, sync=False)
+
+
+def _promises_whose_last_page_is_not_synced(patch: Patch) -> None:
+    _open_with(patch, metasync=False)
+
+
+def _open_with(patch: Patch, **more: bool) -> None:
+    opened: Any = lmdb.open
+    patch.setattr(lmdb, "open", lambda *arguments, **keywords: opened(*arguments, **(keywords | more)))
+
+
+def _a_journal_that_is_not_read(patch: Patch) -> None:
+    patch.setattr(journal, "segments", lambda *_, **__: [])
+
+
+def _a_journal_that_is_written_anew_before_the_table_has_it(patch: Patch) -> None:
+    def settle(self: Log, more: Any = ()) -> None:
+        try:
+            settling(self, more)
+        except DiskFullError:
+            assert self._journal is not None
+            self._journal.rewind()
+            raise
+
+    settling = Log._settle
+    patch.setattr(Log, "_settle", settle)
+
+
+def _a_rename_before_the_content_is_safe(patch: Patch) -> None:
+    patch.setattr(durable_files, "sync_file", nothing)
+
+
+def _a_snapshot_that_is_not_synced(patch: Patch) -> None:
+    patch.setattr(large_files, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
+
+
+def _a_checkpoint_without_a_way_back(patch: Patch) -> None:
+    patch.setattr(way_back, "note", nothing)
+
+
+def _a_way_back_that_is_gone_too_early(patch: Patch) -> None:
+    patch.setattr(Environment, "sync", nothing)
+
+
+def _no_directory_is_synced(patch: Patch) -> None:
+    for module in (checkpoint, durable_files, env, snapshots, way_back):
+        patch.setattr(module, "sync_directory", nothing)
+
+
+def _a_new_tree_whose_name_is_not_safe_when_the_old_one_goes(patch: Patch) -> None:
+    patch.setattr(checkpoint, "sync_directory", nothing)
+
+
+def _a_snapshot_whose_name_is_not_safe_when_its_files_go(patch: Patch) -> None:
+    def remove(self: Snapshots, zxid: int) -> None:
+        with patch.context() as once:
+            once.setattr(snapshots, "sync_directory", nothing)
+            removing(self, zxid)
+
+    removing = Snapshots.remove
+    patch.setattr(Snapshots, "remove", remove)
+
+
+def _a_cut_that_leaves_its_segments_valid(patch: Patch) -> None:
+    def cut(self: Log, zxid: int) -> None:
+        with patch.context() as once:
+            once.setattr(Log, "_end_generation", Log._settle)
+            cutting(self, zxid)
+
+    cutting = Log.truncate_after
+    patch.setattr(Log, "truncate_after", cut)
+
+
+def _a_new_environment_under_its_own_name(patch: Patch) -> None:
+    patch.setattr(env, "_create", lambda file, databases, map_bytes: None)
+    opened = lmdb.open
+
+    def open_or_make(*arguments: Any, **keywords: Any) -> Any:
+        return opened(*arguments, **(keywords | {"create": not keywords["readonly"]}))
+
+    patch.setattr(lmdb, "open", open_or_make)
+
+
+def _a_log_that_is_dropped_up_to_the_checkpoint(patch: Patch) -> None:
+    def next_drop(history: Holdings, **bounds: int) -> DropSnapshot | DropLog | None:
+        if history.log_start_zxid < history.checkpoint_zxid:
+            return DropLog(history.checkpoint_zxid)
+        return dropping(history, **bounds)
+
+    dropping = retention.next_drop
+    patch.setattr(retention, "next_drop", next_drop)
+
+
+def _a_setting_aside_that_is_not_finished(patch: Patch) -> None:
+    patch.setattr(quarantine, "unfinished", lambda directory: None)
+
+
+def _a_setting_aside_whose_note_is_not_safe(patch: Patch) -> None:
+    def write(path: Path, content: bytes) -> None:
+        path.write_bytes(content)
+
+    patch.setattr(quarantine, "replace_file", write)
+
+
+MUTANTS: dict[Callable[[Patch], None], str] = {
+    _a_direct_write_that_is_taken_for_safe: "appends",
+    _an_append_that_does_not_wait_for_the_disk: "cached appends",
+    _a_table_that_does_not_wait_for_the_disk: "appends",
+    _a_journal_that_is_not_read: "appends",
+    _a_journal_that_is_written_anew_before_the_table_has_it: "refusals",
+    _promises_whose_last_page_is_not_synced: "agreement",
+    _a_rename_before_the_content_is_safe: "first start",
+    _a_snapshot_that_is_not_synced: "checkpoints",
+    _a_checkpoint_without_a_way_back: "checkpoints",
+    _a_way_back_that_is_gone_too_early: "checkpoints",
+    _no_directory_is_synced: "first start",
+    _a_new_tree_whose_name_is_not_safe_when_the_old_one_goes: "installs",
+    _a_snapshot_whose_name_is_not_safe_when_its_files_go: "checkpoints",
+    _a_cut_that_leaves_its_segments_valid: "agreement",
+    _a_new_environment_under_its_own_name: "first start",
+    _a_log_that_is_dropped_up_to_the_checkpoint: "checkpoints",
+    _a_setting_aside_that_is_not_finished: loads.DAMAGED_MEMBER,
+    _a_setting_aside_whose_note_is_not_safe: loads.DAMAGED_MEMBER,
+}
+
+SLOW = {_a_snapshot_whose_name_is_not_safe_when_its_files_go, _a_log_that_is_dropped_up_to_the_checkpoint}
+"""Found after some hundred images only."""
+
+
+def _quick_and_slow() -> Iterator[Any]:
+    for mutate in MUTANTS:
+        yield pytest.param(
+            mutate, id=mutate.__name__.strip("_"), marks=pytest.mark.long if mutate in SLOW else pytest.mark.thorough
+        )
+
+
+@pytest.mark.parametrize("mutate", list(_quick_and_slow()))
+def test_a_bug_in_the_storage_is_found(mutate: Callable[[Patch], None], tmp_path: Path, monkeypatch: Patch) -> None:
+    mutate(monkeypatch)
+    load, root = MUTANTS[mutate], tmp_path / "recorded"
+    recording = loads.record(load, 0, root)
+    assert next(Campaign(recording, tmp_path / "image").run(IMAGES_MAX), None) is not None

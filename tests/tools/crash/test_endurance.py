@@ -1,0 +1,63 @@
+"""The endurance test: a short one, what it makes of its minutes, and what is refused."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tools.crash import endurance
+from tools.crash.endurance import Minute, verdict
+
+SOME = [Minute(number, 1000.0, 1.0, 4.0, 9.0, 50.0, 90.0, 60.0, number * 10.0) for number in range(1, 7)]
+
+
+def test_a_short_run_writes_and_tells_of_every_interval(disk_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    figures = disk_path / "figures.json"
+    flags = ["--minutes", "0.02", "--interval", "0.4", "--connections", "4", "--nodes", "20", "--json", str(figures)]
+    endurance.main([*flags, "--work-dir", str(disk_path)])
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == endurance.HEAD
+    assert [line.split()[0] for line in lines[1:4]] == ["1", "2", "3"]
+    assert lines[4].startswith("p99 of the last minute / of the second one:")
+    found = json.loads(figures.read_text())
+    assert all(minute["requests_per_s"] > 0 and minute["p50_ms"] <= minute["p99_ms"] for minute in found["minutes"])
+    assert found["minutes"][-1]["written_mib"] > found["minutes"][0]["written_mib"]
+    assert list(disk_path.iterdir()) == [figures]
+
+
+def test_at_a_rate_no_more_is_sent_than_that(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    flags = ["--minutes", "0.04", "--interval", "1.2", "--connections", "2", "--rate", "100"]
+    endurance.main([*flags, "--work-dir", str(tmp_path)])
+    for line in capsys.readouterr().out.splitlines()[1:3]:
+        assert float(line.split()[1]) <= 105
+
+
+def test_what_stays_as_it_was_is_well() -> None:
+    found = verdict(SOME, 100.0)
+    assert found.is_well
+    assert (found.p99_growth, found.disk_mib, found.memory_growth) == (1.0, 50.0, 1.0)
+    assert "1.00 (goal: at most 1.5)" in found.text()
+
+
+@pytest.mark.parametrize(
+    ("number", "changes", "text"),
+    [
+        (-1, {"p99_ms": 6.1}, "1.52 (goal"),
+        (2, {"disk_mib": 101.0}, "101 MiB at most, of a budget of 100 MiB"),
+        (-1, {"anonymous_mib": 90.0}, "it grows"),
+    ],
+)
+def test_what_gets_slower_or_larger_is_not(number: int, changes: dict[str, float], text: str) -> None:
+    minutes = SOME.copy()
+    minutes[number] = replace(minutes[number], **changes)  # type: ignore[arg-type]
+    found = verdict(minutes, 100.0)
+    assert not found.is_well
+    assert text in found.text()
+
+
+def test_one_minute_says_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+    assert endurance.main(["--minutes", "1"]) == 2
+    assert "two minutes are the least" in capsys.readouterr().err

@@ -1,0 +1,20 @@
+"""The journal that all workers share."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from tools.crash.torture.evidence import NoteFile
+
+
+def test_half_a_line_of_a_killed_worker_spoils_no_other_note(tmp_path: Path) -> None:
+    path = tmp_path / "journal"
+    with closing(NoteFile(path)) as writer, closing(NoteFile(path)) as reader:
+        writer.write("/lock-0", 1, "a", "entered", {"fence": 3})
+        with path.open("ab") as file:
+            file.write(b'\n[1.5, "/lock')
+        assert [note[1:] for note in reader.follow()] == [("/lock-0", 1, "a", "entered", {"fence": 3})]
+        writer.write("/lock-0", 2, "b", "left", {})
+        assert [note.turn for note in reader.follow()] == ["b"]
+        assert [note.turn for note in reader.notes] == ["a", "b"]

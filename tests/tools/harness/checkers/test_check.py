@@ -1,0 +1,130 @@
+"""The checkers: what is right passes, and each rule is broken at least once and notices it."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell
+from tests.tools.harness.story import TICK_US, TIMEOUT_US, Story
+from tools.harness.checkers.verdict import RULES
+from zkstore.model.txns import DELETE, DeleteTxn
+from zkstore.model.watches import EventType
+from zkstore.wire import segment
+from zkstore.wire.history import Kind
+from zkstore.wire.opcodes import AddWatchMode, CreateMode, Opcode
+from zkstore.wire.records import DeleteRequest, SetDataRequest
+
+
+def test_a_story_in_which_all_is_right_breaks_no_rule_and_looks_at_each() -> None:
+    story = Story()
+    writer, watcher = story.session(), story.session(server_id=2)
+    writer.create(b"/x")
+    watcher.read(Opcode.GET_DATA, b"/x", watch=True)
+    watcher.add_watch(b"/", AddWatchMode.PERSISTENT_RECURSIVE)
+    writer.set_data(b"/x", b"1")
+    watcher.told(EventType.NODE_DATA_CHANGED, b"/x")
+    watcher.read(Opcode.GET_DATA, b"/x", watch=True)
+    watcher.come_back(server_id=3)
+    writer.set_data(b"/x", b"2", answered=False)
+    writer.come_back(server_id=1)
+    watcher.set_watches(story.tree.zxid - 1, data=(b"/x",), told=(EventType.NODE_DATA_CHANGED, b"/x"))
+    writer.multi(CREATE_A, DELETE_A)
+    writer.failing_multi(CREATE_A, CREATE_A, codes=(0, -110))
+    for number in range(2):
+        path = b"/s-%010d" % (number + 2)
+        writer.create(b"/s-", CreateMode.EPHEMERAL_SEQUENTIAL, final=path)
+    watcher.sync()
+    for kind in (Kind.GET, Kind.CHILDREN, Kind.SLICE, Kind.SEGMENTS, Kind.EVENTS):
+        watcher.look_back(kind, story.tree.zxid - 5, b"/x")
+    history = story.history
+    history.answered(history.called(watcher.channel, -2, Opcode.PING, None, 0), story.tree.zxid, 0, b"", 0)
+    history.queued(1, "proposals", 3, 10)
+    history.counts["answer order"] += 1
+    writer.close()
+    watcher.vanish()
+    story.pass_time(TIMEOUT_US + TICK_US)
+    story.expire(watcher.session_id)
+    verdict = story.verdict()
+    assert [str(violation) for violation in verdict.violations] == []
+    assert verdict.never() == []
+
+
+@pytest.mark.parametrize(("rule", "tell"), STORIES, ids=lambda value: getattr(value, "__name__", value))
+def test_what_breaks_a_rule_is_found(rule: str, tell: Tell) -> None:
+    story = Story()
+    one, two = story.session(), story.session()
+    one.create(b"/x")
+    tell(story, one, two)
+    broken = {violation.rule for violation in story.verdict().violations}
+    assert rule in broken
+
+
+def test_every_rule_is_broken_by_some_story() -> None:
+    assert {rule for rule, _ in STORIES} == set(RULES)
+
+
+def test_nobody_need_be_served_who_does_not_ask() -> None:
+    story = Story()
+    story.session()
+    story.history.disturbed(story.pass_time())
+    story.history.rested(story.pass_time())
+    story.pass_time(20 * TIMEOUT_US)
+    assert story.verdict().violations == []
+
+
+def test_a_write_without_an_answer_may_come_to_pass_or_not() -> None:
+    story = Story()
+    one, two = story.session(), story.session()
+    one.create(b"/x", answered=False)
+    two.read(Opcode.EXISTS, b"/x")
+    one.ask(Opcode.DELETE, DeleteRequest(b"/x", -1))
+    one.come_back()
+    one.read(Opcode.EXISTS, b"/x")
+    assert story.verdict().violations == []
+
+
+def test_a_silent_client_of_a_server_out_of_touch_may_lose_its_session() -> None:
+    story = Story()
+    one, _ = story.session(), story.session()
+    story.pass_time(TIMEOUT_US // 2)
+    one.ping()
+    story.pass_time(TIMEOUT_US // 2)
+    story.history.disturbed(story.now_us)
+    story.expire(one.session_id)
+    assert story.verdict().violations == []
+
+
+def test_a_txn_that_does_not_fit_the_tree_ends_the_replay_with_a_violation() -> None:
+    story = Story()
+    one = story.session()
+    one.create(b"/x")
+    txn = DeleteTxn(DELETE, 0, 0, 0, b"/absent")
+    zxid = story.tree.zxid + 1
+    story.history.applied(
+        1, segment.encode([txn], prev_zxid=zxid - 1, first_zxid=zxid, digest_zxid=0, digest=0, prev_crc=0), 0
+    )
+    assert "does not fit the tree" in str(story.verdict().violations[-1])
+
+
+def test_a_session_may_be_served_where_its_beginning_is_not_known_yet() -> None:
+    story = Story()
+    zxid = story.tree.zxid
+    one = story.session()
+    one.answer(one.ask(Opcode.PING, None), zxid)
+    assert story.verdict().violations == []
+
+
+def test_a_session_may_be_refused_whose_client_has_asked_for_its_end() -> None:
+    story = Story()
+    one = story.session()
+    one.ask(Opcode.CLOSE_SESSION, None)
+    story.history.refused(one.session_id, story.pass_time())
+    assert story.verdict().violations == []
+
+
+def test_a_write_that_found_the_disk_full_did_not_happen() -> None:
+    story = Story()
+    one = story.session()
+    one.answer(one.ask(Opcode.SET_DATA, SetDataRequest(b"/x", b"", -1)), story.tree.zxid, -1)
+    one.create(b"/x")
+    assert story.verdict().violations == []

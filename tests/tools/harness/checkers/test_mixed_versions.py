@@ -1,0 +1,75 @@
+"""The checks of servers of different releases: they find what they are for, and nothing else."""
+
+from __future__ import annotations
+
+import pytest
+
+from tools.harness.checkers.history import RunHistory
+from tools.harness.checkers.invariants import Observer
+from tools.harness.checkers.mixed_versions import Releases
+from zkstore.model.txns import CREATE, CREATE_OVERFLOWING, MULTI, CreateTxn, MultiTxn, Txn
+from zkstore.wire import segment as segments
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.segment import Segment
+from zkstore.zab import membership
+
+PLAIN = CreateTxn(CREATE, 1, 1, 0, b"/n", b"", None, 0)
+LATER = PLAIN._replace(kind=CREATE_OVERFLOWING)
+
+
+@pytest.fixture
+def releases() -> Releases:
+    return Releases(Observer(membership.parse("server.1=h:1:2;3")))
+
+
+def holding(*txns: Txn) -> Segment:
+    return segments.encode(list(txns), prev_zxid=0, first_zxid=1, digest_zxid=0, digest=0, prev_crc=0)
+
+
+def broken(releases: Releases) -> list[str]:
+    return [violation.invariant for violation in releases._observer.violations]
+
+
+@pytest.mark.parametrize(
+    ("txn", "version"),
+    [
+        (PLAIN, 5),
+        (LATER, 6),
+        (MultiTxn(MULTI, 1, 1, 0, (PLAIN, LATER)), 6),
+    ],
+)
+def test_a_segment_is_of_the_latest_version_that_is_in_it(releases: Releases, txn: Txn, version: int) -> None:
+    assert releases.version_of(holding(PLAIN, txn)) == version
+
+
+def test_what_all_know_may_be_anywhere(releases: Releases) -> None:
+    releases.on_disk(1, holding(PLAIN), noted=5, most=5)
+    releases.on_disk(1, holding(LATER), noted=6, most=6)
+    releases.takes_part(1, 6, most=6)
+    assert broken(releases) == []
+
+
+def test_a_disk_has_to_say_what_is_on_it(releases: Releases) -> None:
+    releases.on_disk(1, holding(LATER), noted=5, most=6)
+    assert broken(releases) == ["V2"]
+
+
+def test_nobody_may_find_what_only_others_know(releases: Releases) -> None:
+    releases.found(1, [holding(PLAIN), holding(LATER)], most=5)
+    assert broken(releases) == ["V3"]
+
+
+def test_nobody_belongs_to_an_ensemble_that_says_more_than_they_know(releases: Releases) -> None:
+    releases.takes_part(1, 6, most=5)
+    assert broken(releases) == ["V1"]
+
+
+def test_nobody_may_wait_for_a_write_for_more_than_a_second(releases: Releases) -> None:
+    history = RunHistory(report_us=0)
+    channel = history.welcomed(1, 4_000_000, b"p" * 16, 1, 0, 0)
+    for xid, (called_us, returned_us) in enumerate([(0, 1_000), (2_500_000, 2_600_000), (2_700_000, 3_900_000)], 1):
+        history.answered(history.called(channel, xid, Opcode.SET_DATA, None, called_us), 1, 0, b"", returned_us)
+    releases.went_on(history, 0, 2_600_000)
+    assert broken(releases) == [], "there was nothing to be asked"
+    releases.went_on(history, 0, 4_000_000)
+    assert broken(releases) == ["V4"]

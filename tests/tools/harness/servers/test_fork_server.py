@@ -1,0 +1,89 @@
+"""Processes that are copies of another one: what they run, what they say, and how they are seen to end."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import wait_until
+from tools.harness.servers import clock
+from tools.harness.servers.fork_server import Child, Nursery
+
+
+@pytest.fixture
+def nursery() -> Iterator[Nursery]:
+    made = Nursery()
+    yield made
+    made.close()
+
+
+def start(nursery: Nursery, root: Path, *arguments: str) -> Child:
+    clock.write(root / "clock", 0)
+    return nursery.start(clock.__name__, [str(root / "clock"), *arguments], dict(os.environ), root / "log")
+
+
+def serve(nursery: Nursery, root: Path) -> Child:
+    child = start(nursery, root, "serve", "--data-dir", str(root / "data"), "--client-port", "0")
+    wait_until(lambda: "serves clients" in (root / "log").read_text() or child.poll() is not None)
+    assert child.poll() is None, (root / "log").read_text()
+    return child
+
+
+def test_a_server_runs_until_it_is_told_to_stop_or_is_killed(nursery: Nursery, tmp_path: Path) -> None:
+    first = serve(nursery, tmp_path)
+    first.send_signal(signal.SIGKILL)
+    assert first.wait() == first.poll() == -signal.SIGKILL
+    (tmp_path / "log").unlink()
+    second = serve(nursery, tmp_path)
+    assert second.pid != first.pid
+    second.send_signal(signal.SIGTERM)
+    assert second.wait() == 0
+    second.send_signal(signal.SIGTERM)  # which is harmless by now
+
+
+def test_a_command_that_fails_has_its_exit_code_and_its_words(nursery: Nursery, tmp_path: Path) -> None:
+    child = start(nursery, tmp_path, "serve", "--client-port", "no number")
+    assert child.wait() == 2
+    assert "client_port" in (tmp_path / "log").read_text().replace("-", "_")
+
+
+def test_what_a_process_says_stands_after_what_others_said(nursery: Nursery, tmp_path: Path) -> None:
+    (tmp_path / "log").write_text("before\n")
+    assert start(nursery, tmp_path, "--version").wait() == 0
+    assert (tmp_path / "log").read_text().startswith("before\nzkstore ")
+
+
+def test_whoever_is_left_is_killed_in_the_end(tmp_path: Path) -> None:
+    nursery = Nursery()
+    child = serve(nursery, tmp_path)
+    nursery.close()
+    with pytest.raises(ProcessLookupError):
+        os.kill(child.pid, 0)
+    nursery.close()
+
+
+def test_a_nursery_that_has_ended_is_missed_and_not_waited_for(tmp_path: Path) -> None:
+    nursery = Nursery()
+    child = serve(nursery, tmp_path)
+    nursery._process.kill()
+    with pytest.raises((ConnectionError, BrokenPipeError)):
+        child.wait()
+    os.kill(child.pid, signal.SIGKILL)
+    nursery.close()
+
+
+def test_who_was_begun_is_not_taken_for_another_that_has_ended_meanwhile(
+    nursery: Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs, monkeypatch.context() as patch:
+        patch.setattr(nursery, "_socket", ours)
+        patch.setitem(nursery._codes, 7, None)
+        theirs.sendall(b"[8, null]\n[7, -9]\n")
+        child = nursery.start("any", [], {}, tmp_path / "log")
+        assert (child.pid, child.poll(), nursery.code_of(7)) == (8, None, -9)

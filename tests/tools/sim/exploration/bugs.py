@@ -1,0 +1,225 @@
+"""Bugs for three servers, each with a beginning from which an exploration must find it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tools.sim.exploration.disk import SmallDisk
+from tools.sim.exploration.explorer import Exploration, ExplorationReport
+from tools.sim.exploration.server import ServerEvent, SmallServer
+from tools.sim.exploration.world import Action, Spent, WorldState
+from zkstore.wire.messages import EpochAck, Join, Propose
+from zkstore.zab import effects as fx
+from zkstore.zab.core import Core
+from zkstore.zab.leading.broadcast import Broadcast
+from zkstore.zab.leading.discovery import ASKING, Discovery
+from zkstore.zab.leading.handle import PLACED, Handle
+from zkstore.zab.leading.leader import Leader
+from zkstore.zab.learning.learner import Learner
+
+Patch = pytest.MonkeyPatch
+
+UP = tuple(Action("starts", server) for server in (1, 2, 3))
+ESTABLISHED = (*UP, Action("leads", 3), Action("follows", 1, 3), Action("follows", 2, 3))
+
+
+def prepared(script: tuple[Action, ...], most: Spent) -> tuple[Exploration, WorldState]:
+    exploration = Exploration()
+    start = exploration.play(exploration.beginning(), *script)
+    exploration.most, exploration.reconfigurations = most, ((3,), (1, 2))
+    return exploration, start
+
+
+def explored(script: tuple[Action, ...], most: Spent, states_max: int) -> ExplorationReport:
+    exploration, start = prepared(script, most)
+    return exploration.explore(start, states_max=states_max)
+
+
+def everybody_is_a_quorum(patch: Patch) -> None:
+    patch.setattr(Core, "has_quorum", lambda self, ids: True)
+
+
+def one_acknowledgement_commits(patch: Patch) -> None:
+    patch.setattr(Broadcast, "_agreed", lambda self, config: max(self.acked.values()))
+
+
+def the_leader_counts_itself_before_its_disk(patch: Patch) -> None:
+    def propose(self: Leader, *arguments: object, once: Callable[..., None] = Leader.propose) -> None:
+        once(self, *arguments)
+        self.broadcast.acked[self.core.server_id] = self.core.end[0]
+
+    patch.setattr(Leader, "propose", propose)
+
+
+def a_learner_acknowledges_before_its_disk(patch: Patch) -> None:
+    def proposed(
+        self: Learner, message: Propose, once: Callable[[Learner, Propose], str | None] = Learner._proposed
+    ) -> str | None:
+        wrong = once(self, message)
+        self._ack(self.core.end[0])
+        return wrong
+
+    patch.setattr(Learner, "_proposed", proposed)
+
+
+def a_disk_forgets(patch: Patch, kind: type[fx.DiskEffect]) -> None:
+    def write(
+        self: SmallDisk,
+        effect: fx.DiskEffect,
+        once: Callable[[SmallDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = SmallDisk.write,
+    ) -> tuple[tuple[int, int], ...]:
+        return () if isinstance(effect, kind) else once(self, effect)
+
+    patch.setattr(SmallDisk, "write", write)
+
+
+def promises_are_not_put_on_disk(patch: Patch) -> None:
+    a_disk_forgets(patch, fx.Promise)
+
+
+def adopted_epochs_are_not_put_on_disk(patch: Patch) -> None:
+    a_disk_forgets(patch, fx.Adopt)
+
+
+def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
+    """ZOOKEEPER-4643, 4785."""
+
+    def adopt(self: Core, epoch: int) -> None:
+        self._disk.appendleft((fx.Adopt(epoch), None, 0))
+        self.effects.append(fx.Adopt(epoch))
+
+    def carry_out(
+        self: SmallServer,
+        effect: fx.Effect,
+        once: Callable[[SmallServer, fx.Effect], None] = SmallServer._carry_out,
+    ) -> None:
+        if isinstance(effect, fx.Adopt):
+            self.work.appendleft(effect)
+        else:
+            once(self, effect)
+
+    patch.setattr(Core, "adopt", adopt)
+    patch.setattr(SmallServer, "_carry_out", carry_out)
+
+
+def the_leader_does_not_compare_histories(patch: Patch) -> None:
+    """ZOOKEEPER-335: whoever is elected leads, whatever it lacks."""
+
+    def acked(self: Discovery, handle: Handle, ack: EpochAck) -> None:
+        handle.stage = PLACED
+        handle.point = (ack.last_zxid, ack.last_crc)
+        if self.phase == ASKING:
+            self._acks.add(handle.server_id)
+            self._count()
+
+    patch.setattr(Discovery, "acked", acked)
+
+
+def a_promise_does_not_keep_others_from_leading_that_epoch(patch: Patch) -> None:
+    def receive(
+        self: SmallServer, event: ServerEvent, once: Callable[[SmallServer, ServerEvent], None] = SmallServer.receive
+    ) -> None:
+        message = event.message
+        if isinstance(message, Join):
+            message = message._replace(promised_epoch=0)
+        elif isinstance(message, EpochAck):
+            message = message._replace(adopted_epoch=max(message.adopted_epoch, 0))
+        once(self, event._replace(message=message))
+
+    patch.setattr(SmallServer, "receive", receive)
+
+
+def a_leader_believes_itself_established_too_early(patch: Patch) -> None:
+    """It does not wait for NewLeaderAcks."""
+
+    def activate(self: Leader, once: Callable[[Leader], None] = Leader._activate) -> None:
+        assert self._sync is not None
+        self._sync.adopted |= self.core.config.voters
+        once(self)
+
+    patch.setattr(Leader, "_activate", activate)
+
+
+def truncation_takes_one_segment_too_many(patch: Patch) -> None:
+    """ZOOKEEPER-1156."""
+
+    def write(
+        self: SmallDisk,
+        effect: fx.DiskEffect,
+        once: Callable[[SmallDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = SmallDisk.write,
+    ) -> tuple[tuple[int, int], ...]:
+        if isinstance(effect, fx.Cut):
+            effect = fx.Cut(effect.zxid - 1)
+        return once(self, effect)
+
+    patch.setattr(SmallDisk, "write", write)
+
+
+def a_pending_configuration_has_no_say(patch: Patch) -> None:
+    def agreed(self: Broadcast, once: Callable[[Broadcast], int] = Broadcast.agreed_zxid) -> int:
+        pending, self._core.pending = self._core.pending, None
+        zxid = once(self)
+        self._core.pending = pending
+        return zxid
+
+    patch.setattr(Broadcast, "agreed_zxid", agreed)
+
+
+def a_pending_configuration_decides_alone(patch: Patch) -> None:
+    def agreed(self: Broadcast, once: Callable[[Broadcast], int] = Broadcast.agreed_zxid) -> int:
+        config = self._core.config
+        if self._core.pending is not None:
+            self._core.config = self._core.pending[1]
+        zxid = once(self)
+        self._core.config = config
+        return zxid
+
+    patch.setattr(Broadcast, "agreed_zxid", agreed)
+
+
+BUGS = [
+    (everybody_is_a_quorum, UP, Spent(leads=1, follows=1), {"I1"}),
+    (one_acknowledgement_commits, ESTABLISHED, Spent(proposals=1), {"I4"}),
+    (the_leader_counts_itself_before_its_disk, ESTABLISHED, Spent(proposals=1), {"I4"}),
+    (a_learner_acknowledges_before_its_disk, ESTABLISHED, Spent(proposals=1), {"I11"}),
+    (promises_are_not_put_on_disk, UP, Spent(leads=1, follows=1), {"I2"}),
+    (adopted_epochs_are_not_put_on_disk, UP, Spent(leads=1, follows=1), {"I1", "I12"}),
+    (
+        the_epoch_goes_on_disk_before_the_history,
+        (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 3)),
+        Spent(leads=1, follows=2),
+        {"I12"},
+    ),
+    (
+        the_leader_does_not_compare_histories,
+        (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 1)),
+        Spent(leads=1, follows=1, give_ups=1),
+        {"I4", "I14"},
+    ),
+    (
+        a_promise_does_not_keep_others_from_leading_that_epoch,
+        (*UP, Action("leads", 3), Action("follows", 1, 3)),
+        Spent(leads=1, follows=1, breaks=1),
+        {"I1"},
+    ),
+    (a_pending_configuration_has_no_say, ESTABLISHED, Spent(reconfigurations=1), {"I18"}),
+    (a_pending_configuration_decides_alone, ESTABLISHED, Spent(reconfigurations=1), {"I18"}),
+    (a_leader_believes_itself_established_too_early, UP, Spent(leads=1, follows=1), {"I1"}),
+    (
+        truncation_takes_one_segment_too_many,
+        (
+            *ESTABLISHED,
+            Action("proposes", 3),
+            Action("loses its link to", 1, 3, 0, is_lossy=True),
+            Action("loses its link to", 2, 3, 0, is_lossy=True),
+            Action("proposes", 3),
+            Action("leads", 2),
+            Action("follows", 1, 2),
+            Action("gives up", 3),
+        ),
+        Spent(follows=1),
+        {"I14"},
+    ),
+]

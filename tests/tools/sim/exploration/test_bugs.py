@@ -1,0 +1,61 @@
+"""With a bug put in, some course breaks an invariant, and an exploration finds it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from tests.tools.sim.exploration.bugs import BUGS, Patch, explored, prepared, the_leader_does_not_compare_histories
+from tools.sim.exploration.scenarios import WALK
+from tools.sim.exploration.world import Action, Spent
+
+
+@pytest.mark.parametrize(
+    ("bug", "script", "most", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", "")
+)
+def test_a_bug_is_found(
+    bug: Callable[[Patch], None],
+    script: tuple[Action, ...],
+    most: Spent,
+    invariants: set[str],
+    monkeypatch: Patch,
+) -> None:
+    with monkeypatch.context() as patch:
+        # The bug comes in when the script has been played: it is found in what is explored.
+        exploration, start = prepared(script, most)
+        bug(patch)
+        exploration.servers.forget_steps()
+        report = exploration.explore(start, states_max=20_000)
+    assert report.violation is not None
+    assert report.violation.partition(":")[0] in invariants, report.violation
+    assert report.trace
+    assert all(str(action).startswith("server ") for action in report.trace)
+
+
+def test_a_walk_finds_a_bug_too(monkeypatch: Patch) -> None:
+    the_leader_does_not_compare_histories(monkeypatch)
+    found = set()
+    for seed in range(300):
+        exploration, start = WALK.begin()
+        report = exploration.walk(start, Random(seed), steps_max=1_000)
+        if report.violation is not None:
+            found.add(report.violation.partition(":")[0])
+            break
+    assert found <= {"I4", "I5", "I14"}
+    assert found
+
+
+def test_a_walk_is_repeated_by_its_seed() -> None:
+    first, again = (
+        exploration.walk(start, Random(3), steps_max=300) for exploration, start in (WALK.begin(), WALK.begin())
+    )
+    assert first.violation is None
+    assert first.trace == again.trace
+    assert len(first.trace) > 100
+
+
+def test_without_a_bug_the_same_beginnings_break_nothing() -> None:
+    for _, script, most, _ in BUGS:
+        assert explored(script, most, 1_000).violation is None

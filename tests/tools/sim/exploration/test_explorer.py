@@ -1,0 +1,64 @@
+"""Explorations of three servers: no course breaks an invariant."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.tools.sim.exploration.bugs import (
+    ESTABLISHED,
+    explored,
+)
+from tests.trials import trials
+from tools.sim.exploration.explorer import Exploration
+from tools.sim.exploration.scenarios import SCENARIOS
+from tools.sim.exploration.world import Action, Spent
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_no_course_breaks_an_invariant(name: str) -> None:
+    exploration, start = SCENARIOS[name].begin()
+    report = exploration.explore(start, states_max=trials(2_000))
+    assert report.violation is None, [str(action) for action in report.trace]
+    assert report.states >= trials(2_000)
+
+
+def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
+    exploration, start = SCENARIOS["left behind"].begin()
+    report = exploration.explore(start, states_max=20_000)
+    assert report.violation is None, [str(action) for action in report.trace]
+    assert report.is_complete
+    assert report.states > 10_000
+    # Everything that is checked came to pass.
+    assert {"acknowledged", "adoption_acknowledged", "applied", "followed", "led", "proposed", "wrote"} <= set(
+        report.checks
+    )
+
+
+def test_two_proposals_have_as_many_courses_as_ever() -> None:
+    report = explored(ESTABLISHED, Spent(proposals=2), 10_000)
+    assert report.is_complete
+    assert report.violation is None
+    again = explored(ESTABLISHED, Spent(proposals=2), 10_000)
+    assert (again.states, again.transitions, again.depth) == (report.states, report.transitions, report.depth)
+
+
+def test_a_leader_that_crashed_with_its_own_proposal_has_it_cut_off() -> None:
+    exploration = Exploration()
+    state = exploration.play(
+        exploration.beginning(),
+        *ESTABLISHED,
+        Action("loses its link to", 1, 3, 0, is_lossy=True),
+        Action("loses its link to", 2, 3, 0, is_lossy=True),
+        Action("proposes", 3),
+        Action("leads", 2),
+        Action("follows", 1, 2),
+        Action("proposes", 2),
+        Action("crashes", 3),
+        Action("starts", 3),
+        Action("follows", 3, 2),
+    )
+    assert exploration.checks["dropped"] == 1
+    assert state.knowledge.leaders == {(1, 3), (2, 2)}
+    disks = [exploration.servers.summaries[number].disk for number in state.servers]
+    assert disks[0] == disks[1] == disks[2]
+    assert state.knowledge.committed == disks[0].points

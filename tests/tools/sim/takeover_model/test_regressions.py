@@ -1,0 +1,66 @@
+"""Courses of a takeover that went wrong once, step by step."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from tools.sim.takeover_model import frozen_logic
+from tools.sim.takeover_model.transitions import Courses
+from tools.sim.takeover_model.world import Chances, Happening, Moment, Unfolding, UnsafeTakeoverError, first_moment
+from zkstore.takeover.succession import SuccessionStage
+from zkstore.takeover.takeover import Step
+
+VOTERS = 3
+LEADER = 2
+
+
+ACTS = {"prepare": 2, "stop": 2, "ask": 2, "arm": 2}
+"""How many things the command does at each step."""
+
+PASSED = [*(f"ask {new}" for new in (0, 1)), *(f"{what} {link}" for what in ("hear", "take_in") for link in (3, 4))]
+"""Both new servers have their barrier."""
+
+
+def play(most: Chances, *lines: str) -> Moment:
+    """Each line is a happening, or a step of the command's: its kind, and the numbers of whom it is about."""
+    courses, moment = Courses(most), first_moment(VOTERS, 2)
+    for line in lines:
+        kind, *numbers = line.split()
+        if line in ACTS:
+            moment = courses.play(moment, [Happening("act")] * ACTS[line])
+        else:
+            moment = courses.play(moment, [Happening(kind, *map(int, numbers))])
+    return moment
+
+
+def test_who_has_another_leader_when_he_is_stopped_may_have_committed_what_the_old_one_has_not(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    chances = Chances(proposals=1, partings=1)
+    deposed = (f"part {LEADER}", "elect", "propose 1", "take_in 0", "hear 0", "prepare")
+    command = frozen_logic.takeover(play(chances, *deposed, "act").command)
+    assert command.step is Step.CALLED_OFF and "follow" in command.reason
+
+    monkeypatch.setattr(Unfolding, "_follows", lambda self, voter: True)
+    with pytest.raises(UnsafeTakeoverError, match="lost"):
+        play(chances, *deposed, "stop", "ask", *PASSED, "report 0", "report 1", "arm", "act", "act", "act")
+
+
+def test_the_old_ensemble_is_over_as_soon_as_those_left_are_no_quorum() -> None:
+    courses = Courses(Chances(deaths=1), is_prompt=True)
+    moment = courses.lead_on(first_moment(5, 3), SuccessionStage.ARMED)
+    moment = courses.play(moment, [Happening("act")] * 3 + [Happening("die")])
+    assert courses.walk(moment, Random(0)).violation is None
+
+
+def test_a_port_that_refused_before_the_voter_was_stopped_proves_nothing() -> None:
+    play(
+        Chances(proposals=1, crashes=1, returns=1, deaths=1),
+        *("prepare", "look_at 0 0", "look_at 0 1"),
+        *("crash 1", "look_at 0 1", "come_back 1", f"join 1 {LEADER}"),
+        *("stop", "ask", *PASSED, "report 0", "report 1", "arm"),
+        *("act", "look_at 0 0", "die"),
+        *("pass_time", "pass_time", "thaw 1", f"propose {LEADER}", "take_in 1", "hear 1"),
+    )

@@ -1,0 +1,157 @@
+"""Takeovers in every order: none goes wrong, and one that is decided by worse rules does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import count
+from random import Random
+
+import pytest
+
+from tests.trials import trials
+from tools.sim.takeover_model import apache_model, frozen_logic
+from tools.sim.takeover_model.apache_model import last_zxid
+from tools.sim.takeover_model.transitions import Courses, is_served
+from tools.sim.takeover_model.world import (
+    Chances,
+    Happening,
+    Unfolding,
+    first_moment,
+)
+from zkstore.takeover.succession import Place, Succession, SuccessionStage
+
+Patch = pytest.MonkeyPatch
+
+ANYTHING = Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2)
+
+
+@pytest.fixture
+def patch(monkeypatch: Patch) -> Iterator[Patch]:
+    """For bugs: nothing that was decided with them is remembered."""
+    frozen_logic.forget()
+    yield monkeypatch
+    frozen_logic.forget()
+
+
+def test_all_courses_without_a_fault_end_with_somebody_who_serves() -> None:
+    report = Courses(Chances(), is_prompt=True).explore(first_moment(3, 2), states_max=20_000)
+    assert report.violation is None, report.trace
+    assert report.is_complete and report.states > 1_000
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+@pytest.mark.parametrize("stage", [SuccessionStage.FOLLOWING, SuccessionStage.PASSED, SuccessionStage.ARMED])
+def test_whatever_goes_wrong_no_acknowledged_write_is_lost(voters: int, stage: SuccessionStage) -> None:
+    courses = Courses(ANYTHING)
+    start = courses.lead_on(first_moment(voters, 3), stage)
+    reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
+    assert [(seed, each.violation, each.trace) for seed, each in enumerate(reports) if each.violation] == []
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+def test_where_nothing_goes_wrong_all_new_servers_take_over(voters: int) -> None:
+    courses = Courses(Chances(proposals=3), is_prompt=True)
+    for seed in range(trials(20)):
+        assert courses.walk(first_moment(voters, 3), Random(seed)).successes == 3
+
+
+@pytest.mark.parametrize("stage", [SuccessionStage.FOLLOWING, SuccessionStage.ARMED])
+def test_it_ends_in_time_though_the_command_or_a_new_server_does_not_live_to_see_it(stage: SuccessionStage) -> None:
+    courses = Courses(Chances(proposals=1, deaths=1, failures=1), is_prompt=True)
+    start = courses.lead_on(first_moment(3, 3), stage)
+    reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
+    assert [(seed, each.violation, each.trace) for seed, each in enumerate(reports) if each.violation] == []
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+def test_whenever_the_old_leader_dies_somebody_serves_without_waiting_for_the_time(voters: int) -> None:
+    courses = Courses(Chances(proposals=1, crashes=1), is_prompt=True)
+    for seed in range(trials(100)):
+        dice, moment = Random(seed), first_moment(voters, 2)
+        dies_at = dice.randrange(40)
+        for step in count():
+            work = [each for each in courses.work(moment) if each.kind not in ("pass_time", "thaw")]
+            if step == dies_at and moment.old.voters[-1].is_alive:
+                work = [Happening("crash", voters - 1)]
+            if not work:
+                break
+            moment = courses.after(moment, dice.choice(work))
+        assert is_served(moment), f"with seed {seed} nobody serves"
+
+
+def test_a_state_is_the_same_whichever_way_it_came_about() -> None:
+    places = [(f"old{number}", 3888) for number in range(20)]
+    one, other = Succession(), Succession()
+    for place, opposite in zip(places, reversed(places), strict=True):
+        one.answered(place)
+        other.answered(opposite)
+    assert frozen_logic.freeze(one) == frozen_logic.freeze(other)
+
+
+# --- bugs -----------------------------------------------------------------------------------------
+
+
+def there_is_no_barrier(patch: Patch) -> None:
+    def ask(self: Unfolding, number: int, _: int) -> None:
+        self._decide(number, "passed", last_zxid(self._successors[number].log))
+
+    patch.setattr(Unfolding, "ask", ask)
+
+
+def who_runs_again_is_killed_all_the_same(patch: Patch) -> None:
+    def kill(self: Unfolding, voter: int) -> None:
+        self._old = apache_model.kill(self._old, voter)
+        self._hear_of("killed", voter)
+
+    patch.setattr(Unfolding, "_kill", kill)
+
+
+def a_refused_connection_is_believed_at_any_time(patch: Patch) -> None:
+    def refused(
+        self: Succession, place: Place, now_ms: int, once: Callable[[Succession, Place, int], None] = Succession.refused
+    ) -> None:
+        once(self, place, 0)
+
+    patch.setattr(Succession, "refused", refused)
+
+
+def each_begins_at_its_own_end(patch: Patch) -> None:
+    def arm(
+        self: Succession,
+        name: str,
+        after_zxid: int,
+        now_ms: int,
+        once: Callable[[Succession, str, int, int], str] = Succession.arm,
+    ) -> str:
+        return once(self, name, self.barrier_zxid, now_ms)
+
+    patch.setattr(Succession, "arm", arm)
+
+
+def found(stage: SuccessionStage, most: Chances) -> str:
+    """The law that some course from there on breaks."""
+    courses = Courses(most)
+    start = courses.lead_on(first_moment(3, 2), stage)
+    reports = (courses.walk(start, Random(seed)) for seed in range(2_000))
+    return next((each.violation.partition(":")[0] for each in reports if each.violation is not None), "")
+
+
+@pytest.mark.parametrize(
+    ("bug", "stage", "most", "laws"),
+    [
+        (there_is_no_barrier, SuccessionStage.PREPARED, Chances(proposals=3), {"lost"}),
+        (who_runs_again_is_killed_all_the_same, SuccessionStage.ARMED, Chances(proposals=3), {"lost"}),
+        (
+            a_refused_connection_is_believed_at_any_time,
+            SuccessionStage.ARMED,
+            Chances(proposals=3, crashes=2, deaths=1),
+            {"lost", "two truths"},
+        ),
+        (each_begins_at_its_own_end, SuccessionStage.FOLLOWING, Chances(proposals=3), {"different histories", "lost"}),
+    ],
+)
+def test_a_worse_rule_is_found_out(
+    bug: Callable[[Patch], None], stage: SuccessionStage, most: Chances, laws: set[str], patch: Patch
+) -> None:
+    bug(patch)
+    assert found(stage, most) in laws

@@ -1,0 +1,71 @@
+"""`tools/explore.py`: what it prints, and how it ends."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.tools.sim.exploration.bugs import (
+    Patch,
+    everybody_is_a_quorum,
+    one_acknowledgement_commits,
+)
+from tools.harness.servers.under_test import CHECKOUT
+from tools.sim import explore
+from tools.sim.takeover_model.transitions import Courses
+from tools.sim.takeover_model.world import Unfolding, UnsafeTakeoverError
+
+
+def test_the_command_runs_as_a_file_from_any_directory(tmp_path: Path) -> None:
+    command = [sys.executable, CHECKOUT / "tools/explore.py", "--help"]
+    shown = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    assert "--takeovers TAKEOVERS" in shown
+
+
+def test_the_command_prints_what_it_explored(capsys: pytest.CaptureFixture[str]) -> None:
+    assert explore.main(["new leader", "--states", "300"]) == 0
+    out = capsys.readouterr().out
+    assert "new leader: a server crashes under a proposal, and another leads" in out
+    assert "no invariant broken; stopped at the bound" in out
+
+
+def test_the_command_prints_the_way_to_a_broken_invariant(
+    capsys: pytest.CaptureFixture[str], monkeypatch: Patch
+) -> None:
+    one_acknowledgement_commits(monkeypatch)
+    assert explore.main(["broken link"]) == 1
+    out = capsys.readouterr().out
+    assert "BROKEN I4: " in out
+    assert "  1 server 3: proposes\n" in out
+
+
+def test_the_command_walks_at_random(capsys: pytest.CaptureFixture[str], monkeypatch: Patch) -> None:
+    assert explore.main(["--walks", "3", "--seed", "7"]) == 0
+    assert "3 walks of " in capsys.readouterr().out
+    everybody_is_a_quorum(monkeypatch)
+    assert explore.main(["--walks", "30"]) == 1
+    out = capsys.readouterr().out
+    assert out.startswith("seed ")
+    assert "BROKEN I" in out
+
+
+def test_the_command_names_the_scenarios_it_knows(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        explore.main(["nonsense"])
+    assert "there is no scenario 'nonsense'; choose from 'birth'" in capsys.readouterr().err
+
+
+def test_the_command_takes_over_at_random(capsys: pytest.CaptureFixture[str], monkeypatch: Patch) -> None:
+    assert explore.main(["--takeovers", "12"]) == 0
+    assert "12 takeovers of " in capsys.readouterr().out
+
+    def broken(self: Unfolding) -> None:
+        raise UnsafeTakeoverError("lost: everything")
+
+    monkeypatch.setattr(Unfolding, "_check_laws", broken)
+    monkeypatch.setattr(Courses, "lead_on", lambda self, moment, stage: moment)
+    assert explore.main(["--takeovers", "1"]) == 1
+    assert "BROKEN lost: everything\n    1 " in capsys.readouterr().out

@@ -1,0 +1,237 @@
+"""Whole runs: the servers hold what they promise, and a seed means one run and no other."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tools.harness.checkers.invariants import INVARIANTS, VERSIONS
+from tools.harness.checkers.verdict import RULES
+from tools.harness.plans import faults as fx
+from tools.harness.plans import plan as planning
+from tools.harness.plans.case import Case
+from tools.sim import simulation, workers
+from tools.sim.simulation import Outcome, Tally
+from tools.sim.workers import Run
+from zkstore import quick
+from zkstore.replica.leading.leader import Leading
+
+pytestmark = [pytest.mark.first, pytest.mark.request_path]
+
+ROOT = Path(__file__).parents[3]
+REPEATED = (0, 5)
+FULL = 14
+"""A seed with disks that are full."""
+
+
+def run_serving(seed: int) -> Outcome:
+    return simulation.run(planning.make(seed))
+
+
+def run_bare(seed: int) -> Outcome:
+    return simulation.run(planning.make(seed, is_bare=True))
+
+
+@cache
+def first_run(seed: int) -> Outcome:
+    """What others are compared with."""
+    return run_serving(seed)
+
+
+def only_rolls(case: Case) -> bool:
+    return {type(fault) for fault in case.faults} == {fx.Roll}
+
+
+def run_all(seeds: range, run: Run) -> Tally:
+    """On all cores: several hundred seeds are minutes of work."""
+    tally = Tally()
+    with closing(workers.outcomes(iter(seeds), run, os.cpu_count() or 1)) as outcomes:
+        for outcome in outcomes:
+            assert isinstance(outcome, Outcome), str(outcome)
+            seed = outcome.case.seed
+            assert not outcome.violations, f"tools/simulate.py --seed {seed}: {outcome.violations[0]}"
+            tally.add(outcome)
+    assert tally.runs == len(seeds)
+    return tally
+
+
+@pytest.mark.parametrize(("run", "seeds"), [(first_run, (*REPEATED, FULL, 1_001)), (run_bare, range(1_000, 1_004))])
+def test_nothing_is_violated_in_a_few_runs(run: Callable[[int], Outcome], seeds: Iterable[int]) -> None:
+    for seed in seeds:
+        assert run(seed).violations == (), f"tools/simulate.py --seed {seed}"
+
+
+@pytest.mark.parametrize(
+    "runs", [pytest.param(13, marks=pytest.mark.thorough), pytest.param(900, marks=pytest.mark.long)]
+)
+def test_nothing_is_violated_and_every_rule_is_looked_at(runs: int) -> None:
+    tally = run_all(range(runs), run_serving)
+    # Some rules apply in few runs, V4 only where servers are replaced and nothing else happens. These runs come first.
+    further = sorted(range(runs, runs + 60), key=lambda seed: not only_rolls(planning.make(seed)))
+    for seed in further:
+        if all(tally.checks[name] for name in (*RULES, *VERSIONS)):
+            break
+        outcome = run_serving(seed)
+        assert not outcome.violations, f"tools/simulate.py --seed {seed}: {outcome.violations[0]}"
+        tally.add(outcome)
+    only_agreement = run_all(range(max(12, runs // 3)), run_bare)
+    assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
+    # "code" is broken, if ever, without being looked at; and agreement alone knows no releases.
+    assert [name for name in INVARIANTS if not only_agreement.checks[name]] == [*VERSIONS, "code"]
+    assert tally.operations > 200 * tally.runs
+
+
+def test_the_same_seed_gives_the_same_run() -> None:
+    for seed in REPEATED:
+        one, other = first_run(seed), run_serving(seed)
+        assert one.digest == other.digest
+        assert (one.events, one.simulated_us, one.checks) == (other.events, other.simulated_us, other.checks)
+
+
+@pytest.mark.skipif(quick.passes is None, reason="the compiled passes are not built, or are switched off")
+def test_the_compiled_passes_take_part_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    with_passes = [first_run(seed) for seed in (*REPEATED, FULL)]
+    in_python = []
+    propose_set = Leading.propose_set
+
+    def counting(leading: Leading, *arguments: Any) -> Any:
+        in_python.append(leading.replica.passes is None)
+        return propose_set(leading, *arguments)
+
+    monkeypatch.setattr(Leading, "propose_set", counting)
+    run_serving(REPEATED[0])
+    left_by_the_passes = len(in_python)
+    monkeypatch.setenv("ZKSTORE_COMPILED", "false")
+    for one in with_passes:
+        other = run_serving(one.case.seed)
+        assert (one.digest, one.events, one.checks) == (other.digest, other.events, other.checks)
+        if one is with_passes[0]:
+            assert sum(in_python) > left_by_the_passes
+
+
+def test_a_trace_changes_nothing() -> None:
+    case = planning.make(REPEATED[0], is_bare=True)
+    assert simulation.run(case).digest == simulation.run(case, with_trace=True).digest
+
+
+def test_another_seed_gives_another_run() -> None:
+    assert len({first_run(seed).digest for seed in (*REPEATED, FULL)}) == 3
+
+
+def test_disks_are_full_in_some_runs() -> None:
+    assert first_run(FULL).faults["DiskFull"] > 0
+
+
+def test_processes_that_hash_differently_agree() -> None:
+    program = (
+        "from tools.sim import simulation\n"
+        "from tools.harness.plans import plan as planning\n"
+        f"for seed in {REPEATED}:\n"
+        "    for is_bare in (False, True):\n"
+        "        print(simulation.run(planning.make(seed, is_bare=is_bare)).digest)\n"
+    )
+    hash_seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
+    environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        [sys.executable, "-c", program], cwd=ROOT, env=environment, capture_output=True, text=True, check=True
+    )
+    here = [run(seed).digest for seed in REPEATED for run in (first_run, run_bare)]
+    assert done.stdout.split() == here
+
+
+def test_a_case_that_was_stored_runs_as_before() -> None:
+    stored = json.dumps(planning.make(REPEATED[1]).to_json())
+    assert simulation.run(Case.from_json(json.loads(stored))).digest == first_run(REPEATED[1]).digest
+
+
+def test_a_server_alone_serves_through_crashes_and_a_full_disk() -> None:
+    planned = planning.make(1, 3, is_bare=True)
+    plan = (
+        fx.DiskFull(1_000, 1, 500),
+        fx.Crash(2_000, 1, 100, 500, True),
+        fx.TakeCheckpoint(2_500, 1, 0),
+        fx.CrashAt(3_000, 1, "Append", 3, fx.AFTER, 200),
+        fx.DiskFails(4_000, 1, 300),
+    )
+    alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=plan)
+    outcome = simulation.run(alone)
+    assert outcome.violations == ()
+    assert outcome.faults["disk Promise"] == 0
+    assert outcome.checks["I5"] > 20
+    assert all(outcome.faults[type(fault).__name__] == 1 for fault in plan)
+
+
+def test_a_full_disk_costs_a_server_that_decides_alone_no_write_that_anybody_saw() -> None:
+    planned = replace(planning.make(1, 3), is_grouped=False, weights=(), older=(), go_over_ms=0, calm_ms=6_000)
+    full = tuple(fx.DiskFull(at_ms, 1, 300) for at_ms in range(1_000, 5_500, 700))
+    alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=full, epoch_counter_max=40)
+    outcome = simulation.run(alone)
+    assert outcome.violations == () and outcome.faults["disk Adopt"] > 1
+    changes = (fx.Reconfigure(1_100, 3, "voter"), fx.Reconfigure(3_900, 3, "leave"))
+    watched = replace(planned, voters=(1,), observers=(2,), spares=(3,), drifts_ppm=(0, 0, 0), faults=(*full, *changes))
+    outcome = simulation.run(watched)
+    assert outcome.violations == () and outcome.checks["I3"] > 20
+    started = replace(watched, faults=(fx.Crash(1_000, 1, 100, 300, True), fx.DiskFull(1_150, 1, 800)), calm_ms=1_000)
+    outcome = simulation.run(started)
+    assert outcome.violations == () and outcome.faults["disk Promise"] > 0
+
+
+def test_a_follower_that_rejoins_its_leader_may_ask_for_a_waiting_clients_session_again() -> None:
+    cut_off = fx.Partition(at_ms=196, for_ms=900, servers=(4, 5))
+    case = replace(
+        planning.make(500_020),
+        faults=(cut_off,),
+        voters=(1, 2, 3, 4, 7),
+        drifts_ppm=(-749, 0, 0, 0, -5337),
+        calm_ms=219,
+        asks=(),
+        clients=7,
+        has_operator=False,
+    )
+    outcome = simulation.run(case)
+    assert outcome.violations == ()
+    assert (outcome.faults["role Lead"], outcome.faults["role Follow"]) == (1, 5)
+
+
+def test_groups_that_weigh_alike_elect_and_commit() -> None:
+    case = next(case for case in map(planning.make, range(27, 1_000)) if case.is_grouped)
+    outcome = simulation.run(case)
+    assert outcome.violations == () and outcome.checks["I18"] > 50
+
+
+def test_a_wiped_disk_costs_nothing_while_a_quorum_remembers() -> None:
+    planned = replace(planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(), drifts_ppm=(0,) * 3)
+    faults = tuple(fx.WipeDisk(at_ms, server, 50) for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (6_000, 1)))
+    outcome = simulation.run(replace(planned, faults=faults, calm_ms=6_000))
+    assert outcome.violations == ()
+    assert outcome.faults["WipeDisk"] == 4
+    too_many = tuple(fx.WipeDisk(2_000, server, 50) for server in (1, 2))
+    outcome = simulation.run(replace(planned, faults=too_many, calm_ms=4_000))
+    assert outcome.violations == ()
+    assert outcome.faults["WipeDisk"] == 1
+
+
+def test_weights_decide_and_may_be_given_anew() -> None:
+    planned = replace(planning.make(3, 5, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 5)
+    changes = tuple(fx.Reconfigure(at_ms, 1, "regroup") for at_ms in range(1_500, 5_000, 500))
+    case = replace(planned, is_grouped=True, weights=((1, 0), (2, 5)), faults=changes, calm_ms=6_000)
+    outcome = simulation.run(case)
+    assert outcome.violations == ()
+    assert outcome.faults["Reconfigure"] >= 5
+
+
+def test_epochs_follow_each_other_where_they_run_out_of_zxids() -> None:
+    case = replace(planning.make(2, 3, is_bare=True), faults=(), epoch_counter_max=20)
+    outcome = simulation.run(case)
+    assert outcome.violations == ()
+    assert outcome.faults["role Lead"] >= outcome.operations // 40

@@ -1,0 +1,110 @@
+"""Servers of two releases in the simulated world: an ensemble goes over, goes back, and nobody is lost on the way."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from tools.harness.plans import mixed_versions
+from tools.harness.plans import plan as planning
+from tools.harness.plans.case import Case
+from tools.harness.plans.faults import Fault, Replace, Roll
+from tools.sim import simulation
+from tools.sim.simulation import Outcome
+from tools.sim.world.with_clients import ServingWorld
+from zkstore.model.txns import CreateTxn
+
+LAST_NUMBER = (1 << 31) - 1
+UP, HOLDING, BACK = (True, False), (True, True), (False, False)
+
+
+@pytest.fixture(scope="module")
+def quiet() -> Case:
+    """Three servers of the release before, some clients, and no faults."""
+    case = planning.make(3, 3)
+    return replace(
+        case,
+        faults=(),
+        observers=(),
+        spares=(),
+        drifts_ppm=(0, 0, 0),
+        loses_servers=False,
+        clients=4,
+        historians=0,
+        calm_ms=5_000,
+        go_over_ms=200,
+        older=(1, 2, 3),
+        children_created=0,
+    )
+
+
+def rolled(at_ms: int, release: tuple[bool, bool], servers: tuple[int, ...] = (1, 2, 3)) -> list[Fault]:
+    """One server after the other is started as that release."""
+    return [Replace(at_ms + 400 * index, server, 20, *release, False) for index, server in enumerate(servers)]
+
+
+def run(case: Case, *faults: Fault) -> Outcome:
+    outcome = simulation.run(replace(case, faults=tuple(sorted(faults, key=lambda fault: fault.at_ms))))
+    assert outcome.violations == ()
+    assert outcome.faults["Replace"] + outcome.faults["Roll"] == len(faults)
+    return outcome
+
+
+def test_it_goes_over_once_all_are_upgraded(quiet: Case) -> None:
+    assert run(quiet, *rolled(500, UP)).faults["version 6"] == 3
+
+
+def test_numbers_go_on_below_zero_from_then_on(quiet: Case) -> None:
+    many = replace(quiet, clients=6, think_us=20_000, calm_ms=2_000)
+    world = ServingWorld(replace(many, older=(), go_over_ms=50, children_created=LAST_NUMBER - 2))
+    world.run()
+    assert world.observer.violations == []
+    assert world.verdict is not None and world.verdict.violations == []
+    made = [txn.path for _, txn in world.history.txns if isinstance(txn, CreateTxn)]
+    assert made.index(b"/queue/i-2147483647") < made.index(b"/queue/i--2147483648")
+
+
+def test_one_of_the_release_before_keeps_all_where_they_are(quiet: Case) -> None:
+    outcome = run(quiet, *rolled(500, UP, (1, 2)))
+    assert outcome.faults["version 6"] == outcome.faults["too old"] == 0
+
+
+def test_all_go_back_once_they_hold(quiet: Case) -> None:
+    outcome = run(replace(quiet, older=()), *rolled(800, HOLDING), *rolled(3_000, BACK))
+    assert outcome.faults["version 6"] >= 3
+    assert outcome.faults["too old"] == 0
+
+
+def test_who_is_too_old_is_refused_and_started_as_it_was(quiet: Case) -> None:
+    outcome = run(replace(quiet, older=()), *rolled(2_000, BACK, (2,)))
+    assert outcome.faults["too old"] == 1
+
+
+def test_who_is_no_member_yet_keeps_nobody_back_and_is_told_nothing_that_it_does_not_know(quiet: Case) -> None:
+    with_guest = replace(quiet, spares=(4,), drifts_ppm=(0,) * 4, older=(1, 2, 3, 4))
+    outcome = run(with_guest, *rolled(500, UP))
+    assert outcome.faults["version 6"] == 4
+    assert outcome.faults["too old"] == 1
+
+
+@pytest.mark.parametrize("crashes", [False, True], ids=["in order", "by a crash each"])
+def test_all_go_back_once_that_was_ordered(quiet: Case, crashes: bool) -> None:
+    outcome = run(replace(quiet, older=(), calm_ms=8_000), Roll(1_500, 20, False, crashes))
+    assert outcome.faults["version 6"] >= 3
+    assert (outcome.faults["orders done"], outcome.faults["rolled"], outcome.faults["too old"]) == (1, 1, 0)
+
+
+def test_a_queue_whose_numbers_have_passed_their_end_begins_anew_before_that(quiet: Case) -> None:
+    many = replace(quiet, older=(), clients=6, think_us=20_000, children_created=LAST_NUMBER - 2, calm_ms=8_000)
+    outcome = run(many, Roll(1_500, 20, False, False))
+    assert (outcome.faults["orders done"], outcome.faults["rolled"]) == (1, 1)
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_writes_go_on_while_all_are_replaced_one_by_one_and_go_back(seed: int) -> None:
+    outcome = simulation.run(mixed_versions.in_peace(planning.make(seed, 3), Random(f"peace {seed}")))
+    assert outcome.violations == ()
+    assert outcome.checks["V4"] > 100
+    assert (outcome.faults["rolled"], outcome.faults["orders done"], outcome.faults["too old"]) == (2, 1, 0)

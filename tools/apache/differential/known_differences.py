@@ -1,0 +1,206 @@
+"""The deliberate differences: where zkstore does not answer as Apache ZooKeeper 3.8.0 does, why, and what the tester
+makes of it. Whatever is not in this table and differs is a fault of zkstore's.
+
+A rule either changes what was seen of both servers until they agree, or says what a script never asks.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from tools.apache.differential.lockstep import Log
+from tools.apache.differential.replies import CLOSED, Bytes, Seen, SeenEvent, SeenReply, results_of
+from tools.apache.differential.script import SendRequest, Step
+from zkstore.errors import MarshallingError, NoAuthError, NoWatcherError
+from zkstore.manual.differences import DIFFERENCES
+from zkstore.model.watches import WatchKind
+from zkstore.wire.multi import MultiResponse, Result
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import RemoveWatchesRequest
+from zkstore.wire.responses import AclResponse, CreatedResponse, PathResponse
+
+GUARDED = b"/g"
+"""How the names of those znodes begin that some may not read; all others' ACLs let everybody read."""
+
+_ABOVE_GUARDED = (b"/", b"~")  # of the only guarded znode that gets children
+_KINDS_SINCE_39 = frozenset({WatchKind.PERSISTENT, WatchKind.PERSISTENT_RECURSIVE})
+
+_LOGINS = (Opcode.AUTH, Opcode.SASL)
+_NOT_ASCII = re.compile(rb"[\x80-\xff]+")
+
+Masking = Callable[[Seen, SendRequest | None], Seen | None]
+"""What is compared instead of something seen, which answered that request if any; None: nothing is."""
+
+
+class Deliberate(NamedTuple):
+    """What is made of one of the manual's `DIFFERENCES`; `mask` is None where scripts stay away from it."""
+
+    name: str
+    handling: str
+    mask: Masking | None = None
+
+    @property
+    def what(self) -> str:
+        """The difference itself."""
+        return DIFFERENCES[self.name].what
+
+    @property
+    def why(self) -> str:
+        """Its reason."""
+        return DIFFERENCES[self.name].why
+
+
+def _without_event_zxid(seen: Seen, request: SendRequest | None) -> Seen:
+    return seen._replace(zxid="") if isinstance(seen, SeenEvent) else seen
+
+
+def _without_guarded_watches(seen: Seen, request: SendRequest | None) -> Seen | None:
+    if isinstance(seen, SeenEvent) and GUARDED in (seen.path or b""):
+        return None
+    if not isinstance(seen, SeenReply) or request is None or GUARDED not in _path_of(request):
+        return seen
+    if seen.opcode == Opcode.EXISTS and seen.code in (0, NoAuthError.code):
+        return seen._replace(code=0, body=None)
+    if seen.opcode in (Opcode.CHECK_WATCHES, Opcode.REMOVE_WATCHES) and seen.code in (0, NoWatcherError.code):
+        return seen._replace(code=0)
+    return seen
+
+
+def _without_counts(seen: Seen, request: SendRequest | None) -> Seen:
+    if isinstance(seen, SeenReply) and seen.opcode == Opcode.GET_ALL_CHILDREN_NUMBER and request is not None:
+        return seen._replace(body=None) if _path_of(request) in _ABOVE_GUARDED else seen
+    return seen
+
+
+def _without_new_watch_kinds(seen: Seen, request: SendRequest | None) -> Seen:
+    if isinstance(seen, SeenReply) and request is not None and isinstance(request.body, RemoveWatchesRequest):
+        known = (0, NoWatcherError.code, MarshallingError.code)
+        if request.body.type in _KINDS_SINCE_39 and seen.code in known:
+            return seen._replace(code=0)
+    return seen
+
+
+def _without_others_watches(seen: Seen, request: SendRequest | None) -> Seen:
+    if isinstance(seen, SeenReply) and seen.opcode == Opcode.CHECK_WATCHES and seen.code in (0, NoWatcherError.code):
+        return seen._replace(code=0)
+    return seen
+
+
+def _without_failed_body(seen: Seen, request: SendRequest | None) -> Seen:
+    return seen._replace(body=None) if isinstance(seen, SeenReply) and seen.code else seen
+
+
+def _with_old_created_results(seen: Seen, request: SendRequest | None) -> Seen:
+    if not isinstance(seen, SeenReply) or not results_of(seen):
+        return seen
+    results = [
+        Result(Opcode.CREATE, 0, PathResponse(result.response.path))
+        if isinstance(result.response, CreatedResponse)
+        else result
+        for result in results_of(seen)
+    ]
+    return seen._replace(body=MultiResponse(tuple(results)))
+
+
+def _with_sorted_acls(seen: Seen, request: SendRequest | None) -> Seen:
+    if isinstance(seen, SeenReply) and isinstance(seen.body, AclResponse):
+        return seen._replace(body=seen.body._replace(acl=tuple(sorted(seen.body.acl or (), key=repr))))
+    return seen
+
+
+def _with_plain_paths(seen: Seen, request: SendRequest | None) -> Seen:
+    if isinstance(seen, SeenEvent):
+        return seen._replace(path=_plain(seen.path))
+    if isinstance(seen, SeenReply) and isinstance(seen.body, PathResponse):
+        return seen._replace(body=PathResponse(_plain(seen.body.path)))
+    return seen
+
+
+def _plain(path: bytes | None) -> bytes | None:
+    """A path that no znode can have, with one question mark for characters that are not ASCII."""
+    text = (path or b"").decode("utf-8", "replace")
+    return path if all(char < "\ufffd" for char in text) else _NOT_ASCII.sub(b"?", path or b"")
+
+
+def _path_of(request: SendRequest) -> bytes:
+    return getattr(request.body, "path", b"") or b""
+
+
+DELIBERATE: tuple[Deliberate, ...] = (
+    Deliberate("event zxid", "not compared", _without_event_zxid),
+    Deliberate(
+        "exists needs read",
+        "for names that begin with g, the only ones that some may not read: exists may answer 0 or -102, and neither"
+        " events nor whether a watch is there are compared",
+        _without_guarded_watches,
+    ),
+    Deliberate("withheld events", "as for exists: events and watches of names that begin with g are not compared"),
+    Deliberate("closed znodes counted", "the number is not compared above the guarded parent", _without_counts),
+    Deliberate(
+        "kinds of watches",
+        "0, -121 and -5 count as equal; removeWatches is not asked for them",
+        _without_new_watch_kinds,
+    ),
+    Deliberate("stats in a multi", "the Stat is not compared", _with_old_created_results),
+    Deliberate("odd paths", "whatever is not ASCII in such a path is not compared", _with_plain_paths),
+    Deliberate("unknown opcodes", "the tester hangs up after the answer"),
+    Deliberate("watch modes", "each connection uses one mode per path"),
+    Deliberate("closed opcodes", "not asked"),
+    Deliberate("multi flags", "not asked"),
+    Deliberate("pipelined setACL", "nothing is pipelined after a setACL"),
+    Deliberate("wrong passwords", "who has the session hangs up before"),
+    Deliberate("others' watches", "0 and -121 count as equal", _without_others_watches),
+    Deliberate("one-shot watches", "not asked where persistent watches may be"),
+    Deliberate("failed bodies", "not compared", _without_failed_body),
+    Deliberate("ephemeral containers", "not asked"),
+    Deliberate("endless ttl", "not asked"),
+    Deliberate("the empty path counted", "not asked"),
+    Deliberate("paths without a slash", "not asked"),
+    Deliberate("null in a multi", "not asked"),
+    Deliberate("order of ephemerals", "a step that ends a session: its events are compared without their order"),
+    Deliberate("order of identities", "the entries of getACL are compared without their order", _with_sorted_acls),
+    Deliberate("odd quotas", "not asked"),
+    Deliberate("watches at the empty path", "not asked"),
+    Deliberate("odd reconfigs", "not asked"),
+    Deliberate("IPv6 in ACLs", "not asked"),
+    Deliberate("long queues", "no script is that long"),
+    Deliberate("declined sasl", "each connection asks once"),
+    Deliberate(
+        "early pings",
+        "in a burst, answers to ping, auth and sasl are compared without their place, and pings' without zxid",
+    ),
+)
+
+
+def masked(log: Log, steps: Sequence[Step]) -> Log:
+    """What is left to compare of one step on one server."""
+    requests = {step.xid: step for step in steps if isinstance(step, SendRequest)}
+    return {label: _masked_link(seen, requests if label == steps[0].link else {}, steps) for label, seen in log.items()}
+
+
+def _masked_link(log: Sequence[Seen], requests: dict[int, SendRequest], steps: Sequence[Step]) -> list[Seen]:
+    kept = []
+    for seen in log:
+        request = requests.get(seen.xid) if isinstance(seen, SeenReply) else None
+        result: Seen | None = seen
+        for rule in DELIBERATE:
+            if rule.mask is not None and result is not None:
+                result = rule.mask(result, request)
+        if result is not None:
+            kept.append(result)
+    if requests and any(isinstance(step, SendRequest) and step.hangs_up for step in steps):
+        kept = [seen for seen in kept if seen != CLOSED]
+    if any(isinstance(step, SendRequest) and step.opcode == Opcode.CLOSE_SESSION for step in steps):
+        events = sorted(repr(seen) for seen in kept if isinstance(seen, SeenEvent))
+        kept = [*(seen for seen in kept if not isinstance(seen, SeenEvent)), *map(Bytes, events)]
+    return _out_of_band_last(kept) if len(steps) > 1 else kept
+
+
+def _out_of_band_last(log: list[Seen]) -> list[Seen]:
+    """Answers that do not wait for others have no place among them."""
+    pings = [seen._replace(zxid="") for seen in log if isinstance(seen, SeenReply) and seen.opcode == Opcode.PING]
+    logins = [seen for seen in log if isinstance(seen, SeenReply) and seen.opcode in _LOGINS]
+    others = [seen for seen in log if not isinstance(seen, SeenReply) or seen.opcode not in (Opcode.PING, *_LOGINS)]
+    return [*others, *pings, *logins]

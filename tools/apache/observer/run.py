@@ -1,0 +1,316 @@
+"""One run: an ensemble under load and faults, its observer, and the comparison of both at quiet moments."""
+
+from __future__ import annotations
+
+import re
+import signal
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import trio
+
+from tools.apache.observer import history
+from tools.harness.command_line import Tell
+from tools.harness.load import Address
+from tools.harness.real_runs import tree_comparison
+from tools.harness.real_runs.faults import KINDS, OF_A_PROCESS, strike
+from tools.harness.real_runs.loads import ClientLoad, hosts, prepare
+from tools.harness.real_runs.tree_comparison import SeenZnode
+from tools.harness.servers import apache_ensemble
+from tools.harness.servers.ensemble import ASK_AGAIN_S, ServerProcess, records
+from tools.harness.servers.ensemble_under_test import SERVERS, ContestingEnsemble, ContestingServer
+from tools.harness.servers.under_test import START_S_MAX, ContestantError, four_letter_word
+from zkstore.testing.ports import free_ports
+
+_RECEIVE_BYTES: Final = 1 << 18
+
+
+class Gates:
+    """A port for each server, through which the observer reaches it and can be cut off without any rights.
+
+    A gate whose server does not listen takes a connection and closes it at once, as a load balancer does.
+
+    Attributes:
+        addresses: where the observer finds the gates, in the order of the servers.
+    """
+
+    def __init__(self) -> None:
+        self.addresses: list[Address] = []
+        self._open = trio.Event()
+        self._open.set()
+        self._connections: set[trio.CancelScope] = set()
+
+    async def run(
+        self, servers: Sequence[Address], *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Relay until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for server in servers:
+                [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+                self.addresses.append(listener.socket.getsockname())
+
+                async def relay(caller: trio.SocketStream, server: Address = server) -> None:
+                    await self._relay(caller, server)
+
+                nursery.start_soon(trio.serve_listeners, relay, [listener])
+            task_status.started()
+
+    def hold(self) -> None:
+        """Let nothing through, in either direction: packets are lost."""
+        self._open = trio.Event()
+
+    def hang_up(self) -> None:
+        """Reset all connections that there are."""
+        for connection in self._connections:
+            connection.cancel()
+
+    def open(self) -> None:
+        """Let data through again after `hold`."""
+        self._open.set()
+
+    async def _relay(self, caller: trio.SocketStream, server: Address) -> None:
+        with trio.CancelScope() as scope:
+            self._connections.add(scope)
+            try:
+                async with caller, await trio.open_tcp_stream(*server) as called, trio.open_nursery() as nursery:
+                    nursery.start_soon(self._copy, caller, called, scope)
+                    nursery.start_soon(self._copy, called, caller, scope)
+            except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+                pass
+            finally:
+                self._connections.discard(scope)
+
+    async def _copy(self, source: trio.SocketStream, sink: trio.SocketStream, scope: trio.CancelScope) -> None:
+        while received := await source.receive_some(_RECEIVE_BYTES):
+            await self._open.wait()
+            await sink.send_all(received)
+        scope.cancel()
+
+
+_FLAGS: Final = ("--host", "127.0.0.1", "--admin-port", "0", "--four-letter-words", "*")
+
+
+class ObservingServer(ServerProcess):
+    """`zkstore observe` of one ensemble. It keeps its port and its data over all starts."""
+
+    def __init__(self, home: Path, ensemble: Sequence[Address]) -> None:
+        self.address: Address = ("127.0.0.1", free_ports(1)[0])
+        self.data_dir = home / "observer"
+        place = ["--data-dir", str(self.data_dir), "--client-port", str(self.address[1])]
+        super().__init__(["observe", hosts(ensemble), *place, *_FLAGS], home / "observer.log")
+        self._forgotten_bytes = 0
+
+    def wait_until_serving(self) -> dict[str, str]:
+        """Wait until clients are answered; its figures. Raises ContestantError if that never comes."""
+        give_up_s = time.monotonic() + START_S_MAX
+        while not (figures := self.figures()):
+            if not self.is_running or time.monotonic() > give_up_s:
+                raise ContestantError(f"the observer does not serve; it said:\n{self.last_words()}")
+            time.sleep(ASK_AGAIN_S)
+        return figures
+
+    def figures(self) -> dict[str, str]:
+        """Its answer to mntr; empty while it does not answer."""
+        try:
+            answer = four_letter_word(self.address, b"mntr").decode()
+        except OSError:
+            return {}
+        return dict(re.findall(r"^(\S+)\t(.*)$", answer, re.MULTILINE))
+
+    def complaints(self) -> list[str]:
+        """What it logged as an error, or wrote beside its log."""
+        content = self.log(self._forgotten_bytes)
+        found = [str(record["message"]) for record in records(content) if record["level"] in ("error", "critical")]
+        return found + [line.decode(errors="replace") for line in content.splitlines() if line.startswith(b"Traceback")]
+
+    def forget_complaints(self) -> None:
+        """Leave out what it has complained of so far, which was the ensemble's fault."""
+        self._forgotten_bytes = self.log_path.stat().st_size
+
+
+ROUND_S: Final = 20.0
+"""How long there are faults between two comparisons."""
+
+AT_REST_S_MAX: Final = 600.0
+"""How long it may take until all agree and were read, once nobody strikes or writes; a busy machine takes minutes."""
+
+_WRITERS: Final = 6
+_SYNC_S: Final = apache_ensemble.SYNC_LIMIT * apache_ensemble.TICK_MS / 1000
+_LASTS: Final = (0.3, 1, 2, 3)
+"""How long a fault lasts, in multiples of the time that a server may be silent."""
+
+_SERVING_FIRST: Final = 0.8
+"""How often the observer is left alone until it serves; otherwise it may be struck while it joins."""
+
+_SERVING_S_MAX: Final = 30.0
+_SHOWN_MAX: Final = 5
+"""Differences of one kind that are told."""
+
+_SNAP_COUNTS: Final = (300, 3000, 100_000)
+"""Txns to each log file of Apache's: whether a learner is sent txns or a snapshot depends on that."""
+
+
+@dataclass
+class ObservationOutcome:
+    """What was found.
+
+    Attributes:
+        problems: a sentence for each; none if all is well.
+        struck: the faults.
+        answered: how the writers' requests ended.
+        compared: how many znodes there were at each quiet moment.
+        txns: how many the ensemble has committed.
+        kept: how many of them are in the observer's history; the rest came in by snapshots.
+        digests: how many the observer has compared since its last start.
+        apart: how often one of Apache's servers was found to differ from its leader. Those of 3.8 and 3.9 come apart
+            now and then when they lose a leader; no observer can agree with all of them then.
+    """
+
+    problems: list[str] = field(default_factory=list)
+    struck: Counter[str] = field(default_factory=Counter)
+    answered: Counter[str] = field(default_factory=Counter)
+    compared: list[int] = field(default_factory=list)
+    txns: int = 0
+    kept: int = 0
+    digests: int = 0
+    apart: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ObservationTarget:
+    """What takes part in a run."""
+
+    ensemble: ContestingEnsemble
+    observer: ObservingServer
+    gates: Gates
+    outcome: ObservationOutcome
+
+
+async def run(home: Path, seed: int, seconds: float, command: str | None, tell: Tell) -> ObservationOutcome:
+    """Play a run; what the servers write stays below `home`. Raises ContestantError where no ensemble comes about."""
+    outcome, random = ObservationOutcome(), Random(seed)
+    settings = {"snapCount": str(random.choice(_SNAP_COUNTS))}
+    with apache_ensemble.ensemble(home, command, settings) as ensemble:
+        leader = await trio.to_thread.run_sync(ensemble.wait_until_serving)
+        await prepare([ensemble.addresses[leader]])
+        async with trio.open_nursery() as nursery:
+            gates = Gates()
+            await nursery.start(gates.run, ensemble.quorum_addresses)
+            with ObservingServer(home, gates.addresses) as observer:
+                load = ClientLoad([*ensemble.addresses, observer.address], outcomes=outcome.answered)
+                await load.start(nursery, random, mixed=_WRITERS)
+                await _rounds(ObservationTarget(ensemble, observer, gates, outcome), load, random, seconds, tell)
+                nursery.cancel_scope.cancel()
+    return outcome
+
+
+async def _rounds(stage: ObservationTarget, load: ClientLoad, random: Random, seconds: float, tell: Tell) -> None:
+    """Faults, then a comparison while the writers pause; again until the time is over, or there is a problem."""
+    outcome, until_s = stage.outcome, trio.current_time() + seconds
+
+    async def keep_striking(once: _Strike, dice: Random, end_s: float) -> None:
+        while True:
+            await trio.sleep(dice.uniform(0.5, 6))
+            if trio.current_time() > end_s:
+                return
+            what = await once(stage, dice, dice.choice(_LASTS) * _SYNC_S)
+            outcome.struck[what] += 1
+
+    while trio.current_time() < until_s and not outcome.problems:
+        end_s = min(trio.current_time() + ROUND_S, until_s)
+        async with trio.open_nursery() as nursery:  # side by side, so that both may be down at once
+            for once in (_strike_ensemble, _strike_observer):
+                nursery.start_soon(keep_striking, once, Random(random.random()), end_s)
+        with load.paused():
+            await _compare(stage)
+        tell(f"{outcome.struck.total()} faults, {outcome.txns} txns, {outcome.compared[-1:]} znodes compared")
+
+
+_Strike = Callable[[ObservationTarget, Random, float], Awaitable[str]]
+
+
+async def _strike_ensemble(stage: ObservationTarget, dice: Random, for_s: float) -> str:
+    """Strike one of Apache's servers, mostly the leader, so that a quorum is left; say what was done."""
+    leader = await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
+    number = leader if dice.random() < 0.75 else (leader + 1) % SERVERS
+    kind = dice.choice(OF_A_PROCESS)
+    await strike(ContestingServer(stage.ensemble, number), kind, for_s)
+    return f"{'leader' if number == leader else 'follower'} {KINDS[kind].word}"
+
+
+async def _strike_observer(stage: ObservationTarget, dice: Random, for_s: float) -> str:
+    """Strike the observer's process, or its way to the ensemble; say what was done."""
+    if dice.random() < _SERVING_FIRST:
+        with trio.move_on_after(_SERVING_S_MAX):
+            while not await trio.to_thread.run_sync(stage.observer.figures):
+                await trio.sleep(ASK_AGAIN_S)
+    kind = dice.choice((*OF_A_PROCESS, "cut off", "reset"))
+    if kind in KINDS:
+        await strike(stage.observer, kind, for_s)
+        return f"observer {KINDS[kind].word}"
+    if kind == "reset":
+        stage.gates.hang_up()
+    else:
+        stage.gates.hold()
+        await trio.sleep(for_s)
+        stage.gates.open()
+    return f"observer {kind}"
+
+
+async def _compare(stage: ObservationTarget) -> None:
+    """All that clients can see, and all that was ever committed."""
+    outcome, observer = stage.outcome, stage.observer
+    servers = [*stage.ensemble.addresses, observer.address]
+    with trio.move_on_after(AT_REST_S_MAX) as waiting:
+        *theirs, ours = await tree_comparison.seen_at_rest(servers)
+    if observer.exit_code is not None:
+        outcome.problems.append(f"the observer has ended by itself, with code {observer.exit_code}")
+    if waiting.cancelled_caught:
+        at = ", ".join(map(str, await tree_comparison.zxids(servers)))
+        outcome.problems.append(f"not in step after {AT_REST_S_MAX:.0f} s; the zxids, the observer's last: {at}")
+        outcome.problems += observer.complaints()[:_SHOWN_MAX]
+        return
+    odd = await trio.to_thread.run_sync(_apart, stage.ensemble, theirs)
+    if ours not in theirs or not odd:
+        for number in sorted(set(range(SERVERS)) - odd):
+            found = islice(tree_comparison.differences(theirs[number], ours), _SHOWN_MAX)
+            outcome.problems += [f"beside server {number + 1}: {difference}" for difference in found]
+    outcome.compared.append(len(ours))
+    directories = [stage.ensemble.data_dir(number) for number in range(SERVERS)]
+    committed, kept = await trio.to_thread.run_sync(history.both, directories, observer.data_dir)
+    outcome.problems += [*kept.troubles, *islice(history.differences(committed, kept), _SHOWN_MAX)]
+    if not odd:  # else it rightly says that its leader's tree has changed
+        outcome.problems += observer.complaints()[:_SHOWN_MAX]
+    outcome.txns, outcome.kept = len(committed.txns), len(kept.txns)
+    figures = await trio.to_thread.run_sync(observer.wait_until_serving)
+    outcome.digests = int(figures["zk_digests_compared"])
+    if figures["zk_digests_differing"] != "0" and not odd:
+        outcome.problems.append(f"{figures['zk_digests_differing']} digests differ")
+    if odd and not outcome.problems:
+        outcome.apart += len(odd)
+        await _bring_together(stage, odd)
+
+
+def _apart(ensemble: ContestingEnsemble, trees: Sequence[Mapping[str, SeenZnode]]) -> set[int]:
+    """The servers whose tree is not their leader's."""
+    leader = ensemble.wait_until_serving()
+    return {number for number, tree in enumerate(trees) if tree != trees[leader]}
+
+
+async def _bring_together(stage: ObservationTarget, odd: Iterable[int]) -> None:
+    """Have these servers get everything anew from their leader, as an operator would, and restart the observer."""
+    for number in odd:
+        stage.ensemble.kill(number, signal.SIGTERM)
+        await trio.to_thread.run_sync(stage.ensemble.wait_for_end, number)
+        history.set_aside(stage.ensemble.data_dir(number))
+        stage.ensemble.start(number)  # not in a worker thread, whose end would end the server
+    await trio.to_thread.run_sync(stage.ensemble.wait_until_serving)
+    await trio.to_thread.run_sync(stage.observer.stop)
+    stage.observer.forget_complaints()
+    stage.observer.start()

@@ -1,0 +1,136 @@
+"""Has three servers of ours take over from three of Apache's, again and again, while clients work at all six.
+
+    python tools/takeovers.py --rounds 10
+    python tools/takeovers.py --rounds 100 --seed 7 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
+
+In every second round something goes wrong at some moment: the command, a new server, the old leader or an old voter is
+killed, or a new server is paused. Some of the old servers are started again at once, as a service manager does. Then
+either Apache's ensemble goes on or ours has taken over, and if it is still whole, a second attempt must succeed. A seed
+chooses faults and load; how long everything takes is the machine's affair.
+
+Ends with 0 if nothing was wrong, with 1 if something was; then the servers' data and logs are kept, and it says where.
+Ctrl-C or SIGTERM ends it early, with what was found until then.
+"""
+
+from __future__ import annotations
+
+import argparse
+import signal
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+from statistics import median
+from typing import Final
+
+import trio
+
+from tools.apache.takeover.run import Attempt, TakeoverRound, play
+from tools.harness.command_line import in_new_directory
+from tools.harness.servers.apache_ensemble import add_version_command
+from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.under_test import ContestantError
+
+_USUAL_S: Final = 1.0
+"""How long a takeover is taken to last until one was seen."""
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run them, and print; 1 if there were problems, 2 if it cannot be run."""
+    options = _parser().parse_args(arguments)
+    rounds: list[TakeoverRound] = []
+    failures: list[str] = []
+    # For Ctrl-C trio waits for a good moment. Shells have their background jobs ignore it.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    nursery = Nursery()
+    try:
+        for number in range(options.first_round, options.first_round + options.rounds):
+            rounds.append(_round(number, rounds, options, nursery))
+    except* KeyboardInterrupt:
+        pass
+    except* ContestantError as errors:
+        failures += map(str, errors.exceptions)
+    finally:
+        nursery.close()
+    if failures:
+        print(f"takeovers: {failures[0]}", file=sys.stderr)
+        return 2
+    print(summary(rounds))
+    return 1 if any(each.problems for each in rounds) else 0
+
+
+def _round(
+    number: int, before: Sequence[TakeoverRound], options: argparse.Namespace, nursery: Nursery
+) -> TakeoverRound:
+    """Play one, and print its line; its files are kept if something was wrong."""
+    usual_s = _usual_s(before) if number % 2 else None
+    random = Random(f"takeover {options.seed} {number}")
+    outcome, home = in_new_directory(
+        "takeover", options.output, lambda home: trio.run(play, home, random, options.version_command, usual_s, nursery)
+    )
+    print(f"round {number}: {line(outcome)}", flush=True)
+    for problem in outcome.problems:
+        print(f"WRONG {problem}", flush=True)
+    if outcome.problems:
+        print(f"data and logs are kept in {home}", flush=True)
+    return outcome
+
+
+def _usual_s(rounds: Sequence[TakeoverRound]) -> float:
+    return median([each.took_s for each in _clean(rounds)] or [_USUAL_S])
+
+
+def _clean(rounds: Sequence[TakeoverRound]) -> list[Attempt]:
+    """Takeovers in which nothing went wrong."""
+    return [attempt for each in rounds for attempt in each.attempts if attempt.has_taken_over and not attempt.fault]
+
+
+def line(outcome: TakeoverRound) -> str:
+    """One round in a few words."""
+    said = [
+        f"{attempt.fault + ', ' if attempt.fault else ''}{'taken over' if attempt.has_taken_over else 'Apache goes on'}"
+        f" in {attempt.took_s:.1f} s, writes stood still for {attempt.standstill_s:.2f} s,"
+        f" {max(attempt.reconnections, default=0)} reconnections at most"
+        for attempt in outcome.attempts
+    ]
+    return f"{'; then '.join(said)}; {outcome.answers} writes, {len(outcome.problems) or 'no'} problems"
+
+
+def summary(rounds: Sequence[TakeoverRound]) -> str:
+    """All of them in a few lines."""
+    attempts = [attempt for each in rounds for attempt in each.attempts]
+    clean = _clean(rounds)
+    struck = [attempt for attempt in attempts if attempt.fault]
+    lines = [
+        f"takeovers  {sum(attempt.has_taken_over for attempt in attempts)} in {len(rounds)} rounds,"
+        f" {sum(each.answers for each in rounds)} acknowledged writes, {sum(bool(each.problems) for each in rounds)}"
+        " rounds with problems",
+        f"faults     {len(struck)}; after {sum(attempt.has_taken_over for attempt in struck)} of them zkstore had taken"
+        " over, after the others Apache went on",
+    ]
+    if clean:
+        stood = sorted(attempt.standstill_s for attempt in clean)
+        most = [max(attempt.reconnections, default=0) for attempt in clean]
+        lines.append(
+            f"standstill {median(stood):.2f} s in the median where there was no fault, {stood[-1]:.2f} s at most"
+        )
+        lines.append(
+            f"clients    reconnected once in {most.count(1)} of {len(clean)} such takeovers, {max(most)} times at most"
+        )
+    return "\n".join(lines)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        description="Take over from an ensemble of Apache ZooKeeper's under load and faults, and look for any loss.",
+        epilog="example: python tools/takeovers.py --rounds 10",
+    )
+    parser.add_argument(
+        "--rounds", type=int, default=4, metavar="N", help="how many (default 4); odd ones have a fault"
+    )
+    parser.add_argument("--first-round", type=int, default=0, metavar="N", help="where to begin (default 0)")
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="chooses the faults and the load (default 0)")
+    add_version_command(parser)
+    parser.add_argument("--output", type=Path, metavar="DIR", help="where data is kept (default: for temporary files)")
+    return parser

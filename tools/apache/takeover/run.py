@@ -1,0 +1,376 @@
+"""The proof that zkstore takes over from Apache's running servers and no client loses anything: `tools/takeovers.py`.
+
+`play` is one round: three of Apache's servers, three of zkstore's beside them, clients at all six, and a takeover.
+Where a fault has kept Apache's ensemble in place, and whole, a second attempt without a fault has to succeed.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import trio
+
+from tools.harness.load import Address
+from tools.harness.real_runs import faults, tree_comparison
+from tools.harness.real_runs.loads import (
+    COUNTER,
+    PRESENT,
+    WRITTEN,
+    AcknowledgedWrites,
+    ClientLoad,
+    LoadClient,
+    WatchingClient,
+    hosts,
+    prepare,
+)
+from tools.harness.real_runs.tree_comparison import SeenZnode
+from tools.harness.servers import apache_ensemble
+from tools.harness.servers.ensemble import ASK_AGAIN_S, ENDS_WITH_PARENT, ServerProcess
+from tools.harness.servers.ensemble_under_test import (
+    SERVERS,
+    ContestingEnsemble,
+    ContestingServer,
+    srvr_line,
+    takes_a_write,
+)
+from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.under_test import Contestant, ContestantError
+from zkstore.takeover.takeover import Step
+
+_TIMES: Final = {"tickTime": str(apache_ensemble.TICK_MS), "initLimit": "40", "syncLimit": "20"}
+"""As in most ensembles, a leader waits 10 s for silent followers. A part of that is what a takeover may take."""
+
+_BEGINS: Final = Step.PREPARING.value
+_CALLED_OFF: Final = Step.CALLED_OFF.value
+"""Steps, as the command prints them."""
+
+_FOLLOW_S_MAX: Final = 120.0
+_SERVE: Final = [sys.executable, "-m", "zkstore", "serve"]
+
+DARK_S_MAX: Final = 10.0
+"""How long it may be that nobody serves, whatever goes wrong."""
+
+_BEFORE_S: Final = 1.0
+_AFTER_S: Final = 1.0
+_PATIENCE_S: Final = 60.0
+_ATTEMPTS_MAX: Final = 4
+_TRY_AGAIN: Final = ("too long", "under way")
+"""In what the command says where it ran out of time, or where new servers wait for one that was killed."""
+
+_SHOWN_MAX: Final = 5
+"""Problems of one kind that are told."""
+
+_PAUSES_S: Final = (0.3, 1.0, 3.0)
+_FAULTS: Final = {
+    "the command is killed": ("command", "kill"),
+    "a new server is killed": ("new", "kill"),
+    "a new server is paused": ("new", "pause"),
+    "the old leader is killed": ("leader", None),
+    "an old voter is killed": ("voter", None),
+    "the old leader is killed and starts again": ("leader", "kill"),
+    "an old voter is killed and starts again": ("voter", "kill"),
+}
+"""What is hit, and by which of `faults.KINDS`. With None an old server is killed and stays down."""
+
+
+def newcomers(home: Path, old: ContestingEnsemble) -> ContestingEnsemble:
+    """Three servers that know each other, with their data below `home`, beside the `old` ones."""
+    settings = {
+        **_TIMES,
+        "maxSessionTimeout": "60000",
+        "admin.enableServer": "false",
+        "zkstore.observe": hosts(old.quorum_addresses),
+    }
+    return ContestingEnsemble(Contestant("zkstore", [*ENDS_WITH_PARENT, *_SERVE], settings), home)
+
+
+def modes(servers: ContestingEnsemble) -> list[str | None]:
+    """What each says that it is; None where it serves nobody, also after a while."""
+    return [srvr_line(address, "Mode") for address in servers.addresses]
+
+
+async def wait_until_serving(new: ContestingEnsemble) -> None:
+    """Wait until each of them serves clients. Raises ContestantError."""
+    with trio.move_on_after(_FOLLOW_S_MAX):
+        while None in await trio.to_thread.run_sync(modes, new):
+            await trio.sleep(ASK_AGAIN_S)
+        return
+    raise ContestantError(f"the new servers do not serve after {_FOLLOW_S_MAX:.0f} s")
+
+
+class TakeoverCommand(ServerProcess):
+    """`zkstore takeover start`, which reaches the old servers by their process ids."""
+
+    def __init__(self, home: Path, old: ContestingEnsemble, new: ContestingEnsemble, nursery: Nursery) -> None:
+        self._old = old
+        self._pids = pids = home / "pids"
+        pids.mkdir(exist_ok=True)
+        for number in range(SERVERS):
+            self.note_pid(number)
+        arguments = ["takeover", "start", hosts(new.addresses), "--run", "sh -c", "--pid-file", f"{pids}/{{id}}"]
+        super().__init__(arguments, home / "takeover.log", nursery=nursery)
+
+    def note_pid(self, number: int) -> None:
+        """Where one of the old servers runs now."""
+        (self._pids / f"{number + 1}").write_text(f"{self._old.pid(number)}\n")
+
+    @property
+    def is_called_off(self) -> bool:
+        """Whether it has said that the old ensemble goes on, or has not even begun."""
+        said = self.log().decode()
+        return self.exit_code == 1 and (_CALLED_OFF in said or _BEGINS not in said)
+
+
+class TakeoverStriker:
+    """One fault at one moment of a takeover, both chosen by a seed. The new servers all run again in the end.
+
+    Attributes:
+        what: the fault and its moment, for the report.
+        ended: the old server that stays down, if one does.
+    """
+
+    def __init__(self, random: Random, old: ContestingEnsemble, new: ContestingEnsemble, usual_s: float) -> None:
+        """A takeover without a fault takes as long as `usual_s`."""
+        self._random, self._old, self._new = random, old, new
+        self._name = random.choice(list(_FAULTS))
+        self._after_s = random.uniform(0, 1.1 * usual_s)
+        self.what = f"{self._name} after {self._after_s:.2f} s"
+        self.ended: ContestingServer | None = None
+        self._leader = old.leader() or 0
+
+    async def strike(self, command: TakeoverCommand) -> None:
+        """Wait for the moment, and do it."""
+        await trio.sleep(self._after_s)
+        (target, kind), for_s = _FAULTS[self._name], self._random.choice(_PAUSES_S)
+        number = (self._leader + (self._random.randrange(1, SERVERS) if target == "voter" else 0)) % SERVERS
+        if target == "command":
+            command.send(signal.SIGKILL)
+        elif kind is None:
+            self.ended = ContestingServer(self._old, number)
+            self.ended.send(signal.SIGKILL)
+        elif target == "new":
+            await faults.strike(ContestingServer(self._new, self._random.randrange(SERVERS)), kind, for_s)
+        else:  # as a service manager does that knows nothing of a takeover
+            await faults.strike(ContestingServer(self._old, number), kind, for_s)
+            command.note_pid(number)
+
+    async def revive(self) -> None:
+        """Start the old server that is down, as a service manager does once a takeover is called off."""
+        if self.ended is not None:
+            server, self.ended = self.ended, None
+            await trio.to_thread.run_sync(server.wait)
+            server.start()
+
+
+@dataclass
+class Attempt:
+    """One start of the command.
+
+    Attributes:
+        fault: what went wrong, "" for nothing.
+        has_taken_over: ours serve; otherwise Apache's go on.
+        standstill_s: the longest time without an answer to a write, to anybody.
+        reconnections: of each client.
+        took_s: from the start of the command to its end.
+    """
+
+    fault: str = ""
+    has_taken_over: bool = False
+    standstill_s: float = 0.0
+    reconnections: list[int] = field(default_factory=list)
+    took_s: float = 0.0
+
+
+@dataclass
+class TakeoverRound:
+    """What came of it: a sentence for each problem."""
+
+    attempts: list[Attempt] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    answers: int = 0
+
+
+@dataclass
+class _Stage:
+    """What takes part in a round."""
+
+    home: Path
+    old: ContestingEnsemble
+    new: ContestingEnsemble
+    nursery: Nursery
+    load: ClientLoad
+
+    def connections(self) -> list[int]:
+        """How many each client has had."""
+        return [client.client.connections if client.client else 0 for client in self.load.clients]
+
+
+async def play(
+    home: Path, random: Random, command: str | None, usual_s: float | None, nursery: Nursery
+) -> TakeoverRound:
+    """One round; all files stay below `home`. With `usual_s`, which is what a takeover takes, there is a fault.
+
+    Raises ContestantError where the servers do not come to serve.
+    """
+    outcome = TakeoverRound()
+    with ExitStack() as stack:
+        old = stack.enter_context(apache_ensemble.ensemble(home / "old", command, _TIMES))
+        await trio.to_thread.run_sync(old.wait_until_serving)
+        await prepare(old.addresses)
+        new = stack.enter_context(newcomers(home / "new", old))
+        await wait_until_serving(new)
+        scene = _Stage(home, old, new, nursery, ClientLoad([*old.addresses, *new.addresses]))
+        async with trio.open_nursery() as tasks:
+            await scene.load.start(tasks, random, writes=3, counter=2, lock=3, watch=1)
+            await trio.sleep(_BEFORE_S)
+            striker = None if usual_s is None else TakeoverStriker(random, old, new, usual_s)
+            outcome.attempts.append(await _attempt(scene, striker))
+            if striker is None or striker.ended is None:
+                outcome.problems += await _insist(scene, outcome.attempts)
+            for attempt in outcome.attempts:
+                if attempt.standstill_s > DARK_S_MAX:
+                    outcome.problems.append(f"nobody answered a write for {attempt.standstill_s:.1f} s")
+            outcome.problems += await _judge(scene, outcome.attempts[-1])
+            outcome.answers = len(scene.load.record.answered_s)
+            tasks.cancel_scope.cancel()
+    return outcome
+
+
+async def _insist(stage: _Stage, attempts: list[Attempt]) -> list[str]:
+    """Where Apache's ensemble is whole, ours takes over in the end. A busy machine may be too slow for it at times."""
+    while not attempts[-1].has_taken_over:
+        said = (stage.home / "takeover.log").read_text()[-500:].strip()
+        if not attempts[-1].fault and (
+            not any(words in said for words in _TRY_AGAIN) or len(attempts) == _ATTEMPTS_MAX
+        ):
+            return [f"nothing went wrong, and Apache goes on; the command said: {said}"]
+        await trio.to_thread.run_sync(stage.old.wait_until_serving)
+        await wait_until_serving(stage.new)
+        attempts.append(await _attempt(stage, None))
+    return []
+
+
+async def _attempt(stage: _Stage, striker: TakeoverStriker | None) -> Attempt:
+    """Have the command do it, and wait until writes are answered again."""
+    before, began_s = stage.connections(), trio.current_time()
+    attempt = Attempt("" if striker is None else striker.what)
+    command = TakeoverCommand(stage.home, stage.old, stage.new, stage.nursery)
+    command.start()
+    with trio.move_on_after(_PATIENCE_S):
+        async with trio.open_nursery() as both:
+            if striker is not None:
+                both.start_soon(striker.strike, command)
+            while command.is_running:
+                await trio.sleep(ASK_AGAIN_S)
+            attempt.took_s = trio.current_time() - began_s
+        if striker is not None and command.is_called_off:
+            await striker.revive()
+        since_s = trio.current_time()
+        while not stage.load.record.answered_s or stage.load.record.answered_s[-1] < since_s + _AFTER_S:
+            await trio.sleep(0.01)
+    attempt.has_taken_over = "leader" in await trio.to_thread.run_sync(modes, stage.new)
+    attempt.standstill_s = stage.load.record.standstill_s(began_s, trio.current_time())
+    attempt.reconnections = [after - earlier for after, earlier in zip(stage.connections(), before, strict=True)]
+    return attempt
+
+
+async def _judge(stage: _Stage, last: Attempt) -> list[str]:
+    """All that is wrong in the end."""
+    problems = []
+    with trio.move_on_after(_PATIENCE_S) as resting:
+        async with trio.open_nursery() as tasks:
+            for client in stage.load.clients:
+                tasks.start_soon(client.rest)
+    if resting.cancelled_caught:
+        problems.append(f"some clients got no answer for {_PATIENCE_S:.0f} s")
+    if last.has_taken_over:
+        problems += await _old_truths(stage.old)
+    serving = [stage.new] if last.has_taken_over else [stage.old, stage.new]
+    with trio.move_on_after(_PATIENCE_S) as reading:
+        seen = await tree_comparison.seen_at_rest(await _that_serve(serving))
+        problems += broken_promises(stage.load.record, seen)
+        problems += await _unseen(stage.load.clients, seen[0][COUNTER].stat.version)
+    if reading.cancelled_caught:
+        problems.append(f"the servers that serve are not in step after {_PATIENCE_S:.0f} s")
+    return problems
+
+
+async def _old_truths(old: ContestingEnsemble) -> list[str]:
+    """Nobody writes anything at Apache's servers once ours have taken over."""
+    takes = [await trio.to_thread.run_sync(takes_a_write, address) for address in old.addresses]
+    return ["zkstore has taken over, and Apache's servers take writes, too"] if any(takes) else []
+
+
+async def _that_serve(ensembles: Sequence[ContestingEnsemble]) -> list[Address]:
+    """Where clients are served; new servers have the time to come back."""
+    await wait_until_serving(ensembles[-1])
+    found: list[Address] = []
+    for ensemble in ensembles:
+        found += [
+            address
+            for address, mode in zip(ensemble.addresses, await trio.to_thread.run_sync(modes, ensemble), strict=True)
+            if mode is not None
+        ]
+    return found
+
+
+async def _unseen(clients: Sequence[LoadClient], version: int) -> list[str]:
+    """Each client that watches has to hear of the last change."""
+    watching = [client for client in clients if isinstance(client, WatchingClient)]
+    give_up_s = time.monotonic() + DARK_S_MAX
+    while any(client.seen != version for client in watching) and time.monotonic() < give_up_s:
+        await trio.sleep(0.01)
+    return [f"{each.name} has seen change {each.seen} of {version}" for each in watching if each.seen != version]
+
+
+def broken_promises(record: AcknowledgedWrites, seen: Sequence[Mapping[str, SeenZnode]]) -> list[str]:
+    """A sentence for each promise that is broken; `seen` is the tree of each server that serves."""
+    first, *others = seen
+    found = [*islice(record.problems, _SHOWN_MAX), *record.contested()]
+    for judge in (_written, _ephemerals, _counted):
+        found += islice(judge(record, first), _SHOWN_MAX)
+    for other in others:
+        found += islice(tree_comparison.differences(first, other), _SHOWN_MAX)
+    return found
+
+
+def _written(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
+    for path, values in record.may_hold.items():
+        found = tree[path].data if path in tree else None
+        if found not in values:
+            yield f"{path} is {_shown(found)}, and its writer was told that it is {' or '.join(map(_shown, values))}"
+    yield from (f"{path} was written by nobody" for path in _below(WRITTEN, tree) if path not in record.may_hold)
+
+
+def _shown(value: bytes | None) -> str:
+    return "missing" if value is None else value.hex()
+
+
+def _ephemerals(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
+    for path, session_id in record.ephemerals.items():
+        if path not in tree:
+            yield f"the ephemeral {path} is lost, and its session {session_id:#x} lives"
+        elif tree[path].stat.ephemeral_owner != session_id:
+            yield f"the ephemeral {path} belongs to session {tree[path].stat.ephemeral_owner:#x}, not {session_id:#x}"
+    yield from (f"{path} is an ephemeral of nobody" for path in _below(PRESENT, tree) if path not in record.ephemerals)
+
+
+def _counted(record: AcknowledgedWrites, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
+    data, version, told = tree[COUNTER].data, tree[COUNTER].stat.version, max(record.counts, default=0)
+    if version < told:
+        yield f"the counter is at {version}, and {record.counts[told]} was told that it is at {told}"
+    if data != b"%d" % version:
+        yield f"the counter is {data!r} after {version} changes"
+
+
+def _below(parent: str, tree: Mapping[str, SeenZnode]) -> Iterator[str]:
+    return (path for path in tree if path.startswith(f"{parent}/"))

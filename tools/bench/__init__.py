@@ -1,0 +1,14 @@
+"""Benchmarks. Start with `benchmark`, which compares zkstore with Apache ZooKeeper or with an earlier release.
+
+benchmark           the command line of the main benchmark
+measures/           what it measures, on one server and on three
+fanout              how long a watch event takes to reach many clients
+lag                 replication lag between two servers
+client_benchmark    zkstore's client against kazoo
+mirror_benchmark    the client's mirror against kazoo's and Curator's TreeCache
+observer_benchmark  `zkstore observe` on an Apache ensemble
+observer_pace       `zkstore observe` behind a fake leader that is faster than a real ensemble
+web_ui_benchmark    the web UI on a large tree
+
+The load generator is `tools.harness.load`.
+"""

@@ -1,0 +1,194 @@
+"""zkstore's client beside kazoo, in one run against one server: reads, locks and memory.
+
+    python tools/client_benchmark.py
+
+Each figure is taken in a new process, and the clients take turns; the table shows the median of the rounds.
+Under asyncio and trio, 100 tasks share one session; with threads, 100 threads do. kazoo is measured with 100 threads
+and with 100 calls of `get_async` under way. The last column compares with the faster of the two.
+"""
+
+from __future__ import annotations
+
+import argparse
+import multiprocessing
+import resource
+import statistics
+import sys
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import anyio
+from kazoo.client import KazooClient
+
+from tools.harness.servers import under_test
+from tools.harness.servers.under_test import ContestantError, RunningServer
+from zkstore.client import connect, connect_blocking
+
+PATH: Final = "/value"
+LOCK: Final = "/lock"
+TIMEOUT_MS: Final = 30_000
+CLIENTS: Final = ("kazoo, threads", "kazoo, get_async", "zkstore, asyncio", "zkstore, trio", "zkstore, threads")
+
+
+class ClientTrial(NamedTuple):
+    """One column: `kind` is read, lock or memory; `at_once` is the requests under way, or the clients."""
+
+    kind: str
+    at_once: int
+    title: str
+
+
+def _resident_kib() -> float:
+    return under_test.parse_memory(Path("/proc/self/status").read_text()).resident_mib * 1024
+
+
+async def _in_tasks(servers: str, load: ClientTrial, seconds: float) -> float:
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(connect(servers, timeout_ms=TIMEOUT_MS))
+        if load.kind == "memory":
+            before = _resident_kib()
+            for _ in range(load.at_once):
+                await stack.enter_async_context(connect(servers, timeout_ms=TIMEOUT_MS))
+            return (_resident_kib() - before) / load.at_once
+
+        async def lock() -> None:
+            async with client.lock(LOCK):
+                pass
+
+        step: Callable[[], Awaitable[object]] = lock if load.kind == "lock" else lambda: client.get(PATH)
+        await step()
+        done, began = 0, time.perf_counter()
+
+        async def repeat() -> None:
+            nonlocal done
+            while not done or time.perf_counter() - began < seconds:
+                await step()
+                done += 1
+
+        async with anyio.create_task_group() as tasks:
+            for _ in range(load.at_once):
+                tasks.start_soon(repeat)
+        return done / (time.perf_counter() - began)
+
+
+def _in_threads(step: Callable[[], object], count: int, seconds: float) -> float:
+    step()
+    began = time.perf_counter()
+
+    def repeat(_: int) -> int:
+        done = 0
+        while not done or time.perf_counter() - began < seconds:
+            step()
+            done += 1
+        return done
+
+    with ThreadPoolExecutor(count) as pool:
+        return sum(pool.map(repeat, range(count))) / (time.perf_counter() - began)
+
+
+def _pipelined(client: KazooClient, count: int, seconds: float) -> float:
+    done, began = 0, time.perf_counter()
+    under_way = deque(client.get_async(PATH) for _ in range(count))
+    while under_way:
+        under_way.popleft().get()
+        done += 1
+        if time.perf_counter() - began < seconds:
+            under_way.append(client.get_async(PATH))
+    return done / (time.perf_counter() - began)
+
+
+def measure(name: str, servers: str, load: ClientTrial, seconds: float) -> float:
+    """One figure of one client: steps per second, or KiB for each further client."""
+    library, _, way = name.partition(", ")
+    if way in ("asyncio", "trio"):
+        return anyio.run(_in_tasks, servers, load, seconds, backend=way)
+    with ExitStack() as stack:
+
+        def opened() -> Any:
+            if library == "zkstore":
+                return stack.enter_context(connect_blocking(servers, timeout_ms=TIMEOUT_MS))
+            kazoo = KazooClient(servers, timeout=TIMEOUT_MS / 1000)
+            kazoo.start()
+            stack.callback(kazoo.close)
+            stack.callback(kazoo.stop)
+            return kazoo
+
+        def lock() -> None:
+            with client.lock(LOCK) if library == "zkstore" else client.Lock(LOCK):
+                pass
+
+        client = opened()
+        if load.kind == "memory":
+            before = _resident_kib()
+            for _ in range(load.at_once):
+                opened()
+            return (_resident_kib() - before) / load.at_once
+        if way == "get_async":
+            return _pipelined(client, load.at_once, seconds)
+        return _in_threads(lock if load.kind == "lock" else lambda: client.get(PATH), load.at_once, seconds)
+
+
+def table(loads: Sequence[ClientTrial], figures: dict[tuple[str, ClientTrial], list[float]]) -> str:
+    """The medians in Markdown. The second load is the one that is compared."""
+    medians = {cell: statistics.median(taken) for cell, taken in figures.items()}
+    kazoos = max(medians[name, loads[1]] for name in CLIENTS if name.startswith("kazoo"))
+    rows = [["client", *(load.title for load in loads), f"times kazoo's, {loads[1].at_once} under way"]]
+    rows.append(["---", *["---:"] * (len(loads) + 1)])
+    for name in CLIENTS:
+        cells = [f"{medians[name, load]:,.0f}" if (name, load) in medians else "" for load in loads]
+        rows.append([name, *cells, f"{medians[name, loads[1]] / kazoos:.1f}"])
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Print the table; 2 if the server does not start."""
+    parser = argparse.ArgumentParser(description="Measure zkstore's client beside kazoo.")
+    parser.add_argument("--seconds", type=float, default=3.0, help="for each figure (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each rate is taken (default: 3)")
+    parser.add_argument("--clients", type=int, default=1000, help="how many are opened for memory (default: 1000)")
+    options = parser.parse_args(arguments)
+    if min(options.seconds, options.rounds, options.clients) <= 0:
+        parser.error("--seconds, --rounds and --clients must be above 0")
+    loads = (
+        ClientTrial("read", 1, "reads/s, 1 under way"),
+        ClientTrial("read", 100, "reads/s, 100 under way"),
+        ClientTrial("lock", 1, "locks and unlocks/s"),
+        ClientTrial("memory", options.clients, f"KiB a client, of {options.clients:,}"),
+    )
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # A client with a thread has three sockets.
+    cells = [
+        (name, load)
+        for number in range(options.rounds)
+        for load in loads
+        for name in CLIENTS
+        if (load.kind == "read" or not name.endswith("get_async")) and (load.kind != "memory" or number == 0)
+    ]
+    figures: dict[tuple[str, ClientTrial], list[float]] = {}
+    try:
+        with under_test.scratch(None) as home, RunningServer(under_test.zkstore(), home) as server:
+            server.wait_until_answers()
+            servers = "{}:{}".format(*server.address)
+            for name, load in cells:
+                # A fork of a process that has never had a client, so that no figure inherits another's heap.
+                with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
+                    if not figures:
+                        process.submit(_prepare, servers).result()
+                    figure = process.submit(measure, name, servers, load, options.seconds).result()
+                figures.setdefault((name, load), []).append(figure)
+    except ContestantError as error:
+        print(f"client_benchmark: {error}", file=sys.stderr)
+        return 2
+    print(table(loads, figures))
+    return 0
+
+
+def _prepare(servers: str) -> None:
+    with connect_blocking(servers) as client:
+        client.create(PATH, bytes(100))
+        client.create(LOCK)

@@ -1,0 +1,224 @@
+"""How long after a commit at one server a txn can be read at another one.
+
+    python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000 --seconds 10
+
+One client sets znodes at the first server, at an even pace; another one reads at the second. Every answer names a zxid:
+that of the txn which the set was, and that of the newest txn which the reader's server had applied. A txn's lag is the
+time from its answer until the first answer to the reader that names its zxid or a later one: up to the time of one
+read too much.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import json
+import select
+import socket
+import sys
+from collections import deque
+from dataclasses import asdict, dataclass
+from itertools import cycle
+from struct import Struct
+from time import perf_counter
+
+from tools.harness.load import (
+    PATIENCE_S,
+    RECEIVE_BYTES,
+    Address,
+    LoadError,
+    fill,
+    parse_address,
+    percentile,
+    positive,
+    sessions,
+)
+from tools.harness.load_requests import EXISTS, STAT_BYTES, Nodes, read_request, set_request
+
+PACE_S = 0.001
+"""How often the writer sends what is due, and the reader asks."""
+
+NODES = Nodes(1000)
+WARM_UP_PART = 10
+IN_FLIGHT_MAX = 1000
+"""Where the servers cannot keep the pace, fewer come in a second; how late each is seen can be told all the same."""
+
+_REPLY = Struct(f">4xiqi{STAT_BYTES}x")
+"""To a set as to an exists: xid, zxid, error."""
+
+
+@dataclass(frozen=True, slots=True)
+class LagResult:
+    """How many txns were followed, how many came in a second, and their lags."""
+
+    txns: int
+    txns_per_s: float
+    p50_ms: float
+    p99_ms: float
+    longest_ms: float
+
+    def line(self) -> str:
+        """The figures for a person."""
+        return " ".join(f"{name}={value:.10g}" for name, value in asdict(self).items())
+
+
+class AnsweredZxids:
+    """One connection whose replies are all of one form."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.sock = sock
+        self._rest = b""
+
+    def zxids(self) -> list[int]:
+        """Those of the answers that have come."""
+        received = self.sock.recv(RECEIVE_BYTES)
+        if not received:
+            raise LoadError("the server closed the connection")
+        data = self._rest + received
+        end = len(data) - len(data) % _REPLY.size
+        self._rest = data[end:]
+        found = []
+        for _, zxid, error in _REPLY.iter_unpack(data[:end]):
+            if error:
+                raise LoadError(f"a request failed with error {error}")
+            found.append(zxid)
+        return found
+
+
+class LagTally:
+    """Compares when txns were answered with when they were seen.
+
+    Attributes:
+        counts: how many txns had a lag of so many µs.
+    """
+
+    def __init__(self) -> None:
+        self.counts: dict[int, int] = {}
+        self._answered: deque[tuple[int, float]] = deque()
+        self._seen_zxid = 0
+
+    def answered(self, zxids: list[int], now_s: float) -> None:
+        """These are committed."""
+        for zxid in zxids:
+            if zxid <= self._seen_zxid:
+                self._count(0)
+            else:
+                self._answered.append((zxid, now_s))
+
+    def seen(self, zxid: int, now_s: float) -> None:
+        """The reader's server has applied this one, and all before."""
+        self._seen_zxid = zxid
+        while self._answered and self._answered[0][0] <= zxid:
+            self._count(int((now_s - self._answered.popleft()[1]) * 1e6))
+
+    @property
+    def waits(self) -> bool:
+        """Whether something that was answered has not been seen."""
+        return bool(self._answered)
+
+    def _count(self, lag_us: int) -> None:
+        self.counts[lag_us] = self.counts.get(lag_us, 0) + 1
+
+
+class LagReader:
+    """Asks a server, every millisecond at most, which txn it has applied."""
+
+    def __init__(self, sock: socket.socket, path: bytes, tally: LagTally) -> None:
+        """`path` is of a znode that is there."""
+        self._answers = AnsweredZxids(sock)
+        self._tally = tally
+        self._question = read_request(1, EXISTS, path)
+        self._is_asking = False
+        self._asked_s = 0.0
+
+    def ask(self, now_s: float) -> None:
+        """Unless that is too early."""
+        if not self._is_asking and now_s - self._asked_s >= PACE_S:
+            self._answers.sock.sendall(self._question)
+            self._is_asking, self._asked_s = True, now_s
+
+    def hear(self, now_s: float) -> None:
+        """Something has come."""
+        if zxids := self._answers.zxids():
+            self._is_asking = False
+            self._tally.seen(zxids[-1], now_s)
+
+
+def run(written: Address, read: Address, per_second: int, seconds: float, size: int = 100) -> LagResult:
+    """Write and read; a tenth of the time more goes into warming up."""
+    fill(written, NODES, size)
+    frames = cycle([set_request(1, NODES.path(number), b"y" * size) for number in range(NODES.count)])
+    with sessions([written], 1) as [writing], sessions([read], 1) as [reading], select.epoll() as epoll:
+        writer = AnsweredZxids(writing)
+        epoll.register(writing, select.EPOLLIN)
+        epoll.register(reading, select.EPOLLIN)
+        gc.disable()  # a collection would count as lag
+        try:
+            _follow(writer, reading, epoll, frames, per_second, seconds / WARM_UP_PART)
+            began_s = perf_counter()
+            tally = _follow(writer, reading, epoll, frames, per_second, seconds)
+            took_s = perf_counter() - began_s
+        finally:
+            gc.enable()
+    count = sum(tally.counts.values())
+    p50, p99 = (percentile(tally.counts, fraction) / 1000 for fraction in (0.5, 0.99))
+    return LagResult(count, count / took_s, p50, p99, max(tally.counts) / 1000)
+
+
+def _follow(
+    writer: AnsweredZxids,
+    reading: socket.socket,
+    epoll: select.epoll,
+    frames: cycle[bytes],
+    per_second: int,
+    seconds: float,
+) -> LagTally:
+    """Until all that was written in that time has been answered and seen."""
+    tally = LagTally()
+    reader = LagReader(reading, NODES.path(0), tally)
+    began_s = now_s = perf_counter()
+    sent = answered = 0
+    while now_s < began_s + seconds or answered < sent or tally.waits:
+        if now_s > began_s + seconds + PATIENCE_S:
+            raise LoadError(f"{sent - answered} sets were not answered, or not seen at the other server")
+        due = min(int((now_s - began_s) * per_second) - sent, IN_FLIGHT_MAX - sent + answered)
+        if due > 0 and now_s < began_s + seconds:
+            writer.sock.sendall(b"".join([next(frames) for _ in range(due)]))
+            sent += due
+        reader.ask(now_s)
+        for descriptor, _ in epoll.poll(PACE_S):
+            now_s = perf_counter()
+            if descriptor == writer.sock.fileno():
+                zxids = writer.zxids()
+                answered += len(zxids)
+                tally.answered(zxids, now_s)
+            else:
+                reader.hear(now_s)
+        now_s = perf_counter()
+    return tally
+
+
+def parser() -> argparse.ArgumentParser:
+    """The command line."""
+    arguments = argparse.ArgumentParser(
+        description="Measure how long after a commit at one server a txn can be read at another one.",
+        epilog="example: python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000",
+    )
+    arguments.add_argument("written", type=parse_address, metavar="HOST:PORT", help="the server that is written to")
+    arguments.add_argument("read", type=parse_address, metavar="HOST:PORT", help="the server that is read")
+    arguments.add_argument("--per-second", type=positive, default=10_000, metavar="N", help="sets (default 10000)")
+    arguments.add_argument("--seconds", type=float, default=10, metavar="S", help="how long (default 10)")
+    arguments.add_argument("--json", action="store_true", help="print the figures as one JSON object")
+    return arguments
+
+
+def main() -> int:
+    """Measure and print; 1 if a server failed."""
+    options = parser().parse_args()
+    try:
+        result = run(options.written, options.read, options.per_second, options.seconds)
+    except (LoadError, OSError) as error:
+        print(f"lag: {error}", file=sys.stderr)
+        return 1
+    print(json.dumps(asdict(result)) if options.json else result.line())
+    return 0

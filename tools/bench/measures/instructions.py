@@ -1,0 +1,124 @@
+"""Instructions for each request, counted by valgrind's callgrind. They show small changes, which seconds hide.
+
+The clients go in lockstep, so that every run has the same batches. What the kernel does is not counted.
+
+The server's timers are counted, and callgrind is so slow that they weigh more than they should. For one client they
+would outweigh the requests, so an idle server's share is taken off; that figure is still only good to some 10%. With
+many clients, long turns hold the timers back. They add a few percent on a busy machine, so count on a quiet one.
+"""
+
+from __future__ import annotations
+
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tools.bench.measures.one_server import chosen_loads
+from tools.bench.measures.plan import NODES, SIZE, MeasurePlan, load_name, progress, values_of
+from tools.harness import load
+from tools.harness.load_requests import Ring, build_ring
+from tools.harness.report import LoadRow, ValueRow
+from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer
+
+REQUESTS = 2_000
+"""So many are counted of each load, within the next two bounds."""
+STEPS_MIN, STEPS_MAX = 3, 300
+WARMING_STEPS_MIN = 2
+IDLE_S = 3.0
+
+
+def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """Count the chosen loads on every zkstore of the plan."""
+    if shutil.which("callgrind_control") is None:
+        raise ContestantError("--instructions needs valgrind; install it, on Debian with `apt install valgrind`")
+    loads = chosen_loads(plan)
+    if not loads:
+        raise ContestantError("--instructions counts loads; give --only some of get,set,mix,create")
+    rows = [ValueRow(load_name(*entry[:3]), "instructions") for entry in loads]
+    for index, contestant in enumerate(plan.zkstores()):
+        home = work / f"counted-{contestant.name}"
+        with RunningServer(under_callgrind(contestant, home), home) as server:
+            progress(f"{contestant.name}: start under callgrind")
+            server.wait_until_answers(poll_s=0.5)
+            load.fill(server.address, NODES, SIZE)
+            server.wait_until_idle()
+            control(server, "--instr=on")
+            idle, idle_s = counted(server, home, lambda: time.sleep(IDLE_S))
+            for row, (mode, conns, depth, _) in zip(rows, loads, strict=True):
+                progress(f"{contestant.name}: {row.name}")
+                values_of(row, index).append(count(server, home, mode, conns, depth, idle / idle_s))
+            server.kill()
+    return [*rows]
+
+
+def under_callgrind(contestant: Contestant, home: Path) -> Contestant:
+    """The same server with a counter that is still off. A fixed seed gives its dicts the same collisions each time."""
+    callgrind = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={home}/counts"]
+    environment = {**contestant.environment, "PYTHONHASHSEED": "1"}
+    return replace(contestant, command=[*callgrind, *contestant.command], environment=environment)
+
+
+def control(server: RunningServer, option: str) -> None:
+    """Give callgrind an order, and wait until it is done."""
+    subprocess.run(["callgrind_control", option, str(server.pid)], capture_output=True, check=True)
+
+
+def counted(server: RunningServer, home: Path, work: Callable[[], None]) -> tuple[int, float]:
+    """The server's instructions during some work, and the seconds in which they were counted."""
+    control(server, "--zero")
+    began_s = time.monotonic()
+    work()
+    control(server, "--dump")
+    seconds = time.monotonic() - began_s
+    (dump,) = home.glob("counts.*")
+    total = total_of(dump.read_text())
+    dump.unlink()
+    return total, seconds
+
+
+def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, idle_per_s: float) -> float:
+    """Instructions for one request of this load. An idle server runs `idle_per_s` in a second."""
+    steps = min(max(REQUESTS // (conns * depth), STEPS_MIN), STEPS_MAX)
+    ring = build_ring(mode, NODES, SIZE, depth, random.Random(1))
+    load.allow_descriptors(conns)
+    load.verify(server.address, ring, 10)
+    with load.sessions([server.address], conns) as socks:
+
+        def go(count: int) -> None:
+            for number in range(count):
+                step(server, socks, ring, depth, number)
+
+        go(max(WARMING_STEPS_MIN, steps // 8))
+        total, seconds = counted(server, home, lambda: go(steps))
+    timers = idle_per_s * seconds if conns == 1 else 0
+    return (total - timers) / (steps * conns * depth)
+
+
+def step(server: RunningServer, socks: Sequence[socket.socket], ring: Ring, depth: int, number: int) -> None:
+    """Each client sends `depth` requests and reads the answers. The server is held until all have sent."""
+    starts = [(number * len(socks) + client) * depth % ring.length for client in range(len(socks))]
+    if len(socks) > 1:
+        server.kill(signal.SIGSTOP)
+    try:
+        for sock, start in zip(socks, starts, strict=True):
+            sock.sendall(ring.requests[ring.request_offsets[start] : ring.request_offsets[start + depth]])
+    finally:
+        if len(socks) > 1:
+            server.kill(signal.SIGCONT)
+    for sock, start in zip(socks, starts, strict=True):
+        load.receive_exactly(sock, ring.reply_offsets[start + depth] - ring.reply_offsets[start])
+
+
+def total_of(dump: str) -> int:
+    """The instructions in one of callgrind's files."""
+    total = re.search(r"^(?:summary|totals): (\d+)", dump, re.MULTILINE)
+    if total is None:
+        raise ContestantError("callgrind's file has no total")
+    return int(total[1])

@@ -1,0 +1,258 @@
+"""One server: loads, watches, starts, recovery, and what many znodes cost."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from tools.bench import fanout
+from tools.bench.measures.plan import (
+    PARENTS,
+    SIZE,
+    Loads,
+    MeasurePlan,
+    in_turns,
+    measure_loads,
+    progress,
+    run_load,
+    run_program,
+    values_of,
+)
+from tools.harness import load
+from tools.harness.load_requests import Nodes
+from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.servers.under_test import RunningServer
+
+SNAP_COUNT_OFTEN = 20_000
+SNAP_COUNT_NEVER = 10_000_000
+CHECKPOINT_BEGINS_S = 0.5
+WATCHED_NODES = 100_000
+WATCHERS = 100
+FANOUTS = (1000, 5000)
+RECOVERY_TXNS = 100_000
+"""After the newest checkpoint: the next one is due there, by default in both."""
+MEASURES = ("get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery")
+
+LOADS: Loads = (
+    ("get", 1, 1, 1.3),
+    ("get", 16, 1, 1.5),
+    ("get", 100, 1, 2.2),
+    ("get", 1000, 1, 2.0),
+    ("get", 16, 16, 4.0),
+    ("get", 100, 16, 6.0),
+    ("set", 1, 1, 1.0),
+    ("set", 16, 1, 1.2),
+    ("set", 100, 1, 1.8),
+    ("set", 16, 16, 2.2),
+    ("set", 100, 16, 3.0),
+    ("mix90", 100, 4, 2.5),
+    ("create", 100, 4, 2.0),  # last: it grows the tree
+)
+EMPTY_START = Goal(Sense.VALUE_AT_MOST, 0.35)
+ONE_COMMAND = Goal(Sense.VALUE_AT_MOST, 0.2)
+MEMORY = Goal(Sense.RATIO_AT_MOST, 0.5)
+BIG_START = Goal(Sense.RATIO_AT_MOST, 0.4)
+RECOVERY = Goal(Sense.RATIO_AT_MOST, 0.5)
+FANOUT = Goal(Sense.RATIO_AT_MOST, 0.7)
+WATCH_BYTES = Goal(Sense.VALUE_AT_MOST, 250)
+
+
+def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """All that was chosen."""
+    rows: list[LoadRow | ValueRow] = [*measure_chosen_loads(plan, work)]
+    for each in (measure_fanout, measure_watches, measure_empty_start, measure_big_tree):
+        rows += each(plan, work)
+    return rows
+
+
+def chosen_loads(plan: MeasurePlan) -> Loads:
+    """The loads whose modes were chosen."""
+    return [entry for entry in LOADS if entry[0].removesuffix("90") in plan.only]
+
+
+def measure_chosen_loads(plan: MeasurePlan, work: Path) -> list[LoadRow]:
+    """Throughput and latencies of the chosen loads."""
+    chosen = chosen_loads(plan)
+    if not chosen:
+        return []
+    with ExitStack() as stack:
+        servers = [stack.enter_context(RunningServer(c, work / f"loads-{c.name}")) for c in plan.contenders()]
+        for server in servers:
+            server.wait_until_answers()
+        return measure_loads(plan, servers, chosen)
+
+
+def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
+    """From one set until the last of all who watch the znode has been told."""
+    if "fanout" not in plan.only:
+        return []
+    rows = []
+    with ExitStack() as stack:
+        servers = [stack.enter_context(RunningServer(c, work / f"fanout-{c.name}")) for c in plan.contenders()]
+        for server in servers:
+            server.wait_until_answers()
+        for conns in FANOUTS:
+            row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)
+            progress(row.name)
+            for index, server in in_turns(servers, plan.rounds):
+                values_of(row, index).append(run_program(server, "fanout.py", str(conns))["last_ms"])
+            rows.append(row)
+    return rows
+
+
+def measure_watches(plan: MeasurePlan, work: Path) -> list[ValueRow]:
+    """What one watch on each znode takes of our memory; how much a JVM holds says nothing about so little."""
+    if "watches" not in plan.only:
+        return []
+    nodes = Nodes(WATCHED_NODES, PARENTS)
+    row = ValueRow(f"memory of each of {nodes.count:,} watches", "bytes", WATCH_BYTES)
+    progress(row.name)
+    for contestant in plan.zkstores():
+        with RunningServer(contestant, work / f"watches-{contestant.name}") as server:
+            server.wait_until_answers()
+            load.fill(server.address, nodes, SIZE)
+    for index, contestant in in_turns(plan.zkstores(), plan.rounds):
+        with RunningServer(contestant, work / f"watches-{contestant.name}") as server:
+            server.wait_until_answers(nodes.path(nodes.count - 1))
+            server.wait_until_idle()
+            with load.sessions([server.address], WATCHERS) as socks:
+                fanout.read_all(socks, nodes, SIZE, watch=False)  # so that buffers have the size that reading takes
+                before = server.memory()
+                fanout.read_all(socks, nodes, SIZE, watch=True)
+                grown_mib = server.memory().resident_mib - before.resident_mib
+            values_of(row, index).append(grown_mib * (1 << 20) / nodes.count)
+    return [row]
+
+
+def measure_empty_start(plan: MeasurePlan, work: Path) -> list[ValueRow]:
+    """From the start of the process on an empty directory until the first answer; and one command of our shell."""
+    if "start" not in plan.only:
+        return []
+    progress("start with an empty directory")
+    row, command = ValueRow("start, empty", "s", EMPTY_START), ValueRow("zkstore shell get /", "s", ONE_COMMAND)
+    processor, memory = ValueRow("processor time until it is idle", "s"), ValueRow("memory, empty", "MiB")
+    for number, (index, contestant) in enumerate(in_turns(plan.contenders(), plan.rounds)):
+        with RunningServer(contestant, work / f"empty-{number}-{contestant.name}") as server:
+            values_of(row, index).append(server.wait_until_answers())
+            server.wait_until_idle()
+            values_of(processor, index).append(server.processor_s())
+            values_of(memory, index).append(server.memory().resident_mib)
+            if contestant in plan.zkstores():
+                values_of(command, index).append(time_command(server))
+    return [row, processor, memory, command]
+
+
+def time_command(server: RunningServer) -> float:
+    """Seconds that a user waits for one command to this server."""
+    address = f"{server.address[0]}:{server.address[1]}"
+    began_s = time.perf_counter()
+    subprocess.run(
+        [sys.executable, "-m", "zkstore", "shell", "-server", address, "get", "/"],
+        cwd=server.contestant.code,
+        stdout=subprocess.DEVNULL,
+        check=True,
+    )
+    return time.perf_counter() - began_s
+
+
+def measure_big_tree(plan: MeasurePlan, work: Path) -> list[ValueRow]:
+    """Memory, start, recovery and stalls with many znodes; the tree is filled once, through the protocol."""
+    if not {"big", "recovery", "stall"} & set(plan.only):
+        return []
+    nodes = Nodes(plan.big_nodes, PARENTS)
+    homes = [work / f"big-{contestant.name}" for contestant in plan.contenders()]
+    rows = fill_big_tree(plan, homes, nodes)
+    if "big" in plan.only:
+        rows += measure_big_start(plan, homes, nodes)
+    else:
+        rows = []
+    if "recovery" in plan.only:
+        rows += measure_recovery(plan, homes, nodes)
+    if "stall" in plan.only:
+        rows += measure_stalls(plan, homes, nodes)
+    return rows
+
+
+def fill_big_tree(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
+    """Create the znodes, and see how much memory that took."""
+    filling = ValueRow(f"{nodes.count:,} creates, one client", "s")
+    resident = ValueRow(f"memory, {nodes.count:,} znodes", "MiB", MEMORY)
+    anonymous = ValueRow("  of it anonymous", "MiB")
+    is_compared = plan.theirs_is_release and "big" in plan.only  # Apache takes minutes to be filled once.
+    for index, contestant in in_turns(plan.contenders(), plan.rounds if is_compared else 1):
+        progress(f"{contestant.name}: create {nodes.count:,} znodes")
+        shutil.rmtree(homes[index], ignore_errors=True)
+        with RunningServer(contestant, homes[index]) as server:
+            server.wait_until_answers()
+            began = time.perf_counter()
+            load.fill(server.address, nodes, SIZE)
+            values_of(filling, index).append(time.perf_counter() - began)
+            memory = server.memory()
+            values_of(resident, index).append(memory.resident_mib)
+            values_of(anonymous, index).append(memory.anonymous_mib)
+    return [filling, resident, anonymous]
+
+
+def measure_big_start(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
+    """After an orderly stop: from the start of the process until the last znode is read, and the memory then."""
+    progress("start with the filled directory")
+    start = ValueRow(f"start, {nodes.count:,} znodes", "s", BIG_START)
+    resident = ValueRow("memory after that start", "MiB", MEMORY)
+    anonymous = ValueRow("  of it anonymous", "MiB")
+    for index, contestant in in_turns(plan.contenders(), plan.rounds):
+        with RunningServer(contestant, homes[index]) as server:
+            values_of(start, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
+            server.wait_until_idle()
+            memory = server.memory()
+            values_of(resident, index).append(memory.resident_mib)
+            values_of(anonymous, index).append(memory.anonymous_mib)
+    return [start, resident, anonymous]
+
+
+def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
+    """After kill -9 with the longest log that there can be after the newest checkpoint: from the start of the process
+    until the last znode is read."""
+    row = ValueRow(f"recovery, {nodes.count:,} znodes and {RECOVERY_TXNS:,} txns", "s", RECOVERY)
+    written = [nodes.path(number * 7919 % nodes.count) for number in range(RECOVERY_TXNS)]
+    for index, contestant in in_turns(plan.contenders(), plan.rounds):
+        progress(f"{contestant.name}: recovery after kill -9")
+        with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
+            server.wait_until_answers()
+            with load.caller(server.address) as client:
+                client.set_all(iter(written), b"z" * SIZE)
+            server.kill()
+        with RunningServer(contestant, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
+            values_of(row, index).append(server.wait_until_answers(nodes.path(nodes.count - 1)))
+            # It writes a checkpoint now. A stop would give that up, and leave these txns to the next round.
+            time.sleep(CHECKPOINT_BEGINS_S)
+            server.wait_until_idle()
+    return [row]
+
+
+def measure_stalls(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> list[ValueRow]:
+    """What checkpoints cost the writers: the same sets all over the big tree with many checkpoints, and with none."""
+    with_p99 = ValueRow("set 100x4, p99 with checkpoints", "ms")
+    without_p99 = ValueRow("  p99 without", "ms")
+    factor = ValueRow("  p99 with ÷ without", "×")
+    longest = ValueRow("  longest stall with checkpoints", "ms")
+    longest_without = ValueRow("  longest stall without", "ms")
+    for index, (contestant, home) in enumerate(zip(plan.contenders(), homes, strict=True)):
+        results = []
+        for snap_count in (SNAP_COUNT_OFTEN, SNAP_COUNT_NEVER):
+            progress(f"{contestant.name}: set on the filled tree, snapCount={snap_count}")
+            with RunningServer(contestant, home, snap_count=snap_count) as server:
+                server.wait_until_answers()
+                run_load(server, "set", 100, 4, 3.0, nodes)
+                results.append(run_load(server, "set", 100, 4, plan.stall_seconds, nodes))
+        often, never = results
+        values_of(with_p99, index).append(often.p99_us / 1000)
+        values_of(without_p99, index).append(never.p99_us / 1000)
+        values_of(factor, index).append(often.p99_us / max(1, never.p99_us))
+        values_of(longest, index).append(often.longest_us / 1000)
+        values_of(longest_without, index).append(never.longest_us / 1000)
+    return [with_p99, without_p99, factor, longest, longest_without]

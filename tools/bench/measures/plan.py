@@ -1,0 +1,112 @@
+"""What every measure stands on: the plan, the contenders side by side, and the loads of a generator of its own."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from tools.harness import load
+from tools.harness.load_requests import Nodes
+from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.servers.ensemble_under_test import ContestingEnsemble
+from tools.harness.servers.under_test import CHECKOUT, Contestant, ContestantError, Match, RunningServer
+
+SIZE = 100
+NODES = Nodes(1000)
+PARENTS = 1000
+MANY_WRITES = 10_000
+
+T = TypeVar("T")
+
+Loads = Sequence[tuple[str, int, int, float]]
+"""Mode, connections, requests in flight on each, and the ratio to reach."""
+
+
+@dataclass(frozen=True, slots=True)
+class MeasurePlan(Match):
+    """What to measure, for how long and how often."""
+
+    only: tuple[str, ...]
+    seconds: float
+    rounds: int
+    stall_seconds: float
+    losses: int
+    behind_txns: int
+    big_nodes: int
+    theirs_is_release: bool = False
+
+    def zkstores(self) -> list[Contestant]:
+        """The contenders for a measure that says nothing about Apache's server. Ours comes first."""
+        return self.contenders() if self.theirs_is_release else [self.ours]
+
+
+def in_turns(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
+    """Each subject with its index, once a round. They take turns to go first, because the place biases a result."""
+    numbered = list(enumerate(subjects))
+    for number in range(rounds):
+        yield from reversed(numbered) if number % 2 else numbered
+
+
+def load_name(mode: str, conns: int, depth: int) -> str:
+    """What a table calls a load."""
+    return f"{mode.removesuffix('90')} {conns}x{depth}"
+
+
+def progress(message: str) -> None:
+    """Tell a waiting person where the run is; results alone go to stdout."""
+    print(f"{time.strftime('%H:%M:%S')} {message}", file=sys.stderr, flush=True)
+
+
+def values_of(row: ValueRow, index: int) -> list[float]:
+    """The list that contender `index` (0 is ours) fills."""
+    return row.theirs if index else row.ours
+
+
+def run_load(
+    subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
+) -> load.LoadResult:
+    """One load in a process of its own."""
+    settings = ["--size", str(SIZE), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
+    return load.LoadResult(**run_program(subject, "load.py", mode, str(conns), str(depth), str(seconds), *settings))
+
+
+def run_round(
+    subject: RunningServer | ContestingEnsemble, mode: str, conns: int, depth: int, seconds: float
+) -> load.LoadResult:
+    """One load. Many writes may leave a checkpoint unfinished, which must not slow the other contender's round."""
+    result = run_load(subject, mode, conns, depth, seconds)
+    if mode != "get" and result.requests_per_s * seconds >= MANY_WRITES:
+        subject.wait_until_idle()
+    return result
+
+
+def run_program(subject: RunningServer | ContestingEnsemble, program: str, *arguments: str) -> dict[str, Any]:
+    """What a generator prints as JSON; ContestantError, which names the contestant, if it failed."""
+    addresses = ",".join(f"{host}:{port}" for host, port in subject.addresses)
+    command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise ContestantError(f"{subject.contestant.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
+    figures: dict[str, Any] = json.loads(done.stdout)
+    return figures
+
+
+def measure_loads(
+    plan: MeasurePlan, subjects: Sequence[RunningServer | ContestingEnsemble], loads: Loads
+) -> list[LoadRow]:
+    """Every load on both, after a short one that warms up connections, caches and the JVM's compiler."""
+    rows = []
+    for mode, conns, depth, bound in loads:
+        row = LoadRow(load_name(mode, conns, depth), Goal(Sense.RATIO_AT_LEAST, bound))
+        progress(row.name)
+        for subject in subjects:
+            run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
+        for index, subject in in_turns(subjects, plan.rounds):
+            (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
+        rows.append(row)
+    return rows

@@ -1,0 +1,241 @@
+"""Three servers: loads spread over them, a leader that is lost, a follower that comes back, and many znodes."""
+
+from __future__ import annotations
+
+import itertools
+import signal
+import threading
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from tools.bench.measures.plan import (
+    NODES,
+    PARENTS,
+    SIZE,
+    Loads,
+    MeasurePlan,
+    in_turns,
+    measure_loads,
+    progress,
+    values_of,
+)
+from tools.harness import load, report
+from tools.harness.load_requests import Nodes, set_request
+from tools.harness.report import Goal, LoadRow, Sense, ValueRow
+from tools.harness.servers.ensemble_under_test import ASK_AGAIN_S, ContestingEnsemble
+from tools.harness.servers.under_test import ANSWER_S, ContestantError
+
+LOADS: Loads = (
+    ("set", 1, 1, 1.0),
+    ("set", 15, 1, 1.2),
+    ("set", 99, 1, 1.5),
+    ("set", 99, 16, 1.5),
+    ("get", 99, 1, 1.2),
+    ("get", 99, 16, 2.0),
+    ("mix90", 99, 4, 2.0),
+)
+MEASURES = ("loads", "failover", "catchup", "big")
+SETTLED_S = 1.0
+"""Between two losses of the leader, once all three serve."""
+
+BEFORE_S = 3.0
+"""How long a client writes in peace before a follower begins to catch up."""
+
+MEMORY = Goal(Sense.RATIO_AT_MOST, 0.6)
+KILLED = Goal(Sense.RATIO_AT_MOST, 0.5)
+KILLED_S = Goal(Sense.VALUE_AT_MOST, 0.3)
+STOPPED_S = Goal(Sense.VALUE_AT_MOST, 0.15)
+CATCH_UP = Goal(Sense.RATIO_AT_MOST, 0.5)
+SLOWED = Goal(Sense.VALUE_AT_MOST, 1.1)
+BIG_FACTOR = Goal(Sense.VALUE_AT_MOST, 1.2)
+
+
+def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """All that was chosen."""
+    measures = {
+        "loads": measure_all_loads,
+        "failover": measure_failover,
+        "catchup": measure_catch_up,
+        "big": measure_big,
+    }
+    return [row for name in plan.only for row in measures[name](plan, work)]
+
+
+def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """The loads, and what the servers hold after them."""
+    memory = ValueRow("memory of the three after these loads", "MiB", MEMORY)
+    with ExitStack() as stack:
+        ensembles = [stack.enter_context(ContestingEnsemble(c, work / f"loads-{c.name}")) for c in plan.contenders()]
+        for ensemble in ensembles:
+            ensemble.wait_until_serving()
+        rows = measure_loads(plan, ensembles, LOADS)
+        for index, ensemble in enumerate(ensembles):
+            values_of(memory, index).append(ensemble.memory().resident_mib)
+    return [*rows, memory]
+
+
+def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """The leader killed, and the leader stopped in order, again and again."""
+    killed = ValueRow("leader killed: until a new connection's first write", "s", KILLED)
+    in_seconds = ValueRow("  the same, in seconds", "s", KILLED_S)
+    stopped = ValueRow("leader stopped in order: longest time without a write", "s", STOPPED_S)
+    for index, contestant in enumerate(plan.contenders()):
+        progress(f"{contestant.name}: lose the leader {2 * plan.losses} times")
+        with ContestingEnsemble(contestant, work / f"failover-{contestant.name}") as ensemble:
+            for _ in range(plan.losses):
+                values_of(killed, index).append(time_to_write_after_kill(ensemble))
+                values_of(stopped, index).append(gap_of_an_orderly_stop(ensemble))
+    in_seconds.ours, in_seconds.theirs = killed.ours, killed.theirs
+    return [killed, in_seconds, stopped]
+
+
+def time_to_write_after_kill(ensemble: ContestingEnsemble) -> float:
+    """Seconds from kill -9 of the leader until another server acknowledges a write to a new connection."""
+    leader = ensemble.wait_until_serving()
+    time.sleep(SETTLED_S)
+    began = time.perf_counter()
+    ensemble.kill(leader, signal.SIGKILL)
+    ensemble.wait_for_a_write(but=leader)
+    seconds = time.perf_counter() - began
+    ensemble.wait_for_end(leader)
+    ensemble.start(leader)
+    return seconds
+
+
+def gap_of_an_orderly_stop(ensemble: ContestingEnsemble) -> float:
+    """SIGTERM to the leader while a client at each other server writes: the longest time without an answer to any."""
+    leader = ensemble.wait_until_serving()
+    time.sleep(SETTLED_S)
+    answered: list[float] = []
+    is_over = threading.Event()
+    writers = [
+        threading.Thread(target=write_on, args=(address, answered, is_over))
+        for number, address in enumerate(ensemble.addresses)
+        if number != leader
+    ]
+    for writer in writers:
+        writer.start()
+    time.sleep(SETTLED_S)
+    began = time.perf_counter()
+    ensemble.kill(leader, signal.SIGTERM)
+    ensemble.wait_for_end(leader)
+    ensemble.wait_for_a_write(but=leader)
+    time.sleep(SETTLED_S)
+    is_over.set()
+    for writer in writers:
+        writer.join()
+    times = sorted(moment for moment in answered if moment > began)
+    ensemble.start(leader)
+    return max(after - before for before, after in zip([began, *times], times, strict=False))
+
+
+def write_on(address: load.Address, answered: list[float], is_over: threading.Event) -> None:
+    """Set a znode again and again, on a new connection where one breaks, and note when each was answered."""
+    while not is_over.is_set():
+        try:
+            load.fill(address, Nodes(1, listed=1), SIZE)
+            with load.caller(address) as client:
+                client.sock.settimeout(load.PATIENCE_S)
+                while not is_over.is_set():
+                    error, _ = client.call(set_request(1, NODES.path(0), b"x"))
+                    if not error:
+                        answered.append(time.perf_counter())
+        except (OSError, load.LoadError):
+            time.sleep(0.005)
+
+
+def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """A follower comes back when the others are far ahead: from its start until it serves all that they have.
+
+    Then once more, a quarter as far behind, with a client of the leader's that writes: how much longer than before an
+    answer takes it meanwhile.
+    """
+    row = ValueRow(f"a follower {plan.behind_txns:,} txns behind, until in step", "s", CATCH_UP)
+    slowed = ValueRow("  a write at the leader meanwhile ÷ before, median", "×", SLOWED)
+    turns = in_turns(plan.contenders(), plan.rounds if plan.theirs_is_release else 1)
+    for number, (index, contestant) in enumerate(turns):
+        progress(f"{contestant.name}: leave a follower {plan.behind_txns:,} txns behind, twice")
+        with ContestingEnsemble(contestant, work / f"catchup-{number}-{contestant.name}") as ensemble:
+            leader, follower = leave_behind(ensemble, plan.behind_txns)
+            values_of(row, index).append(catch_up(ensemble, leader, follower))
+            leader, follower = leave_behind(ensemble, plan.behind_txns // 4)
+            values_of(slowed, index).append(slowdown(ensemble, leader, follower))
+    return [row, slowed]
+
+
+def leave_behind(ensemble: ContestingEnsemble, count: int) -> tuple[int, int]:
+    """Have so many txns happen without one follower; the leader and that follower."""
+    leader = ensemble.wait_until_serving()
+    follower = (leader + 1) % len(ensemble.addresses)
+    ensemble.kill(follower, signal.SIGTERM)
+    ensemble.wait_for_end(follower)
+    write_many(ensemble.addresses[leader], count)
+    return leader, follower
+
+
+def catch_up(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
+    """Seconds from the follower's start until it serves all that the leader has now."""
+    target = zxid_of(ensemble, leader)
+    began = time.perf_counter()
+    ensemble.start(follower)
+    while (ensemble.ask(follower, "Mode") or "") != "follower" or zxid_of(ensemble, follower) < target:
+        time.sleep(ASK_AGAIN_S)
+    return time.perf_counter() - began
+
+
+def slowdown(ensemble: ContestingEnsemble, leader: int, follower: int) -> float:
+    """The median time between two answers of one client's writes while the follower catches up, as a multiple of what
+    it was before."""
+    answered: list[float] = []
+    is_over = threading.Event()
+    writer = threading.Thread(target=write_on, args=(ensemble.addresses[leader], answered, is_over))
+    writer.start()
+    time.sleep(BEFORE_S)
+    began = time.perf_counter()
+    seconds = catch_up(ensemble, leader, follower)
+    is_over.set()
+    writer.join()
+    steps = [(at, at - before) for before, at in itertools.pairwise(answered)]
+    calm = [step for at, step in steps if at < began]
+    busy = [step for at, step in steps if began <= at < began + seconds]
+    return report.middle_value(busy) / report.middle_value(calm)
+
+
+def write_many(address: load.Address, count: int) -> int:
+    """Have so many sets answered, or a few more."""
+    load.fill(address, NODES, SIZE)
+    done = 0
+    with load.caller(address) as client:
+        frames = [set_request(1, NODES.path(number), b"y" * SIZE) for number in range(NODES.count)]
+        chunk = b"".join(frames)
+        client.sock.sendall(chunk)
+        while done < count:
+            client.sock.sendall(chunk)
+            for _ in frames:
+                if client.receive()[1]:
+                    raise ContestantError("a set failed")
+            done += len(frames)
+        for _ in frames:
+            client.receive()
+    return done + len(frames)
+
+
+def zxid_of(ensemble: ContestingEnsemble, number: int) -> int:
+    """The last zxid that a server has applied, -1 where it does not serve."""
+    return int(ensemble.ask(number, "Zxid", ANSWER_S) or "-1", 16)
+
+
+def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
+    """Whether a new leader takes longer with many znodes; only zkstore, for it is a ratio to itself."""
+    row = ValueRow(f"failover with {plan.big_nodes:,} znodes ÷ with 1,000", "×", BIG_FACTOR)
+    for index, contestant in enumerate(plan.zkstores()):
+        medians = []
+        for count in (NODES.count, plan.big_nodes):
+            progress(f"{contestant.name}: lose the leader {plan.losses} times with {count:,} znodes")
+            with ContestingEnsemble(contestant, work / f"big-{count}-{contestant.name}") as ensemble:
+                leader = ensemble.wait_until_serving()
+                load.fill(ensemble.addresses[leader], Nodes(count, PARENTS if count > NODES.count else 0), SIZE)
+                medians.append(report.middle_value([time_to_write_after_kill(ensemble) for _ in range(plan.losses)]))
+        values_of(row, index).append(medians[1] / medians[0])
+    return [row]

@@ -1,0 +1,143 @@
+"""Measures how far `zkstore observe` stays behind a leader at a pace that no ensemble on one machine reaches.
+
+    python tools/observer_pace.py --per-second 10000
+
+The leader is make-believe: all that it says was written beforehand, sets of 100 bytes with the digests of the tree, one
+packet each, and leaves at an even pace. So both cores are free for the observer and for its reading client. A txn's
+lag is the time from when it was sent until an answer of the observer names its zxid or a later one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import select
+import socket
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from time import perf_counter
+from typing import Final
+
+from tools.bench import lag
+from tools.harness import load
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from tools.harness.fake_apache.leader import Leader
+from tools.harness.servers import under_test
+from tools.harness.servers.under_test import RunningServer, scratch
+from zkstore.apache import packets, txns
+from zkstore.apache.packets import Packet
+from zkstore.apache.tree import ApacheTree
+
+_NODES: Final = 1000
+_DATA: Final = b"x" * 100
+_PING_EVERY_S: Final = 1.0
+
+
+class Line:
+    """The leader's side of the one connection."""
+
+    def __init__(self, ensemble: Ensemble, observer: socket.socket) -> None:
+        self.observer = observer
+        self._leader = Leader(ensemble)
+        self._ping_at_s = 0.0
+
+    def turn(self, wait_s: float = 0.0) -> None:
+        """Hear the observer, and answer it."""
+        if select.select([self.observer], [], [], wait_s)[0]:
+            self._leader.hear(self.observer.recv(1 << 16))
+        if perf_counter() >= self._ping_at_s:
+            self._ping_at_s = perf_counter() + _PING_EVERY_S
+            self._leader.ping()
+        self.observer.sendall(self._leader.say())
+
+    @contextmanager
+    def attended(self) -> Iterator[None]:
+        """Others may do something that takes long."""
+        is_over = threading.Event()
+
+        def attend() -> None:
+            while not is_over.is_set():
+                self.turn(lag.PACE_S)
+
+        thread = threading.Thread(target=attend)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+
+
+def script(tree: ApacheTree, first_zxid: int, count: int) -> list[bytes]:
+    """The packets of so many sets."""
+    found = []
+    for zxid in range(first_zxid, first_zxid + count):
+        record = written.set_data(f"/n{zxid % _NODES}", _DATA, 1)
+        bare = written.body(zxid, written.SET_DATA, record)
+        txns.apply(tree, txns.header_of(bare), bare)
+        body = written.body(zxid, written.SET_DATA, record, digest=tree.wrapped_digest)
+        found.append(Packet(packets.INFORM, zxid, body).encode())
+    return found
+
+
+def follow(line: Line, reading: socket.socket, said: Sequence[bytes], first_zxid: int, per_second: int) -> lag.LagTally:
+    """Say all of it at that pace, and read until the last of it is seen."""
+    tally = lag.LagTally()
+    reader = lag.LagReader(reading, b"/n0", tally)
+    began_s, sent = perf_counter(), 0
+    while sent < len(said) or tally.waits:
+        now_s = perf_counter()
+        due = min(int((now_s - began_s) * per_second), len(said))
+        if due > sent:
+            line.observer.sendall(b"".join(said[sent:due]))
+            tally.answered(list(range(first_zxid + sent, first_zxid + due)), now_s)
+            sent = due
+        reader.ask(now_s)
+        if select.select([reading], [], [], lag.PACE_S)[0]:
+            reader.hear(perf_counter())
+        line.turn()
+    return tally
+
+
+def measure(observer: RunningServer, listener: socket.socket, per_second: int, seconds: int) -> str:
+    """The figures of one observer, for a person."""
+    ensemble = Ensemble()
+    for number in range(_NODES):
+        ensemble.trees[-1].load(b"/n%d" % number, written.buffer(b"") + written.i64(-1) + written.stat())
+    with listener.accept()[0] as accepted:
+        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        line = Line(ensemble, accepted)
+        with line.attended():
+            observer.wait_until_answers()
+            reading = socket.create_connection(observer.address)
+            load.open_sessions([reading])
+            first_zxid = ensemble.zxid + 1
+            said = script(ensemble.trees[-1], first_zxid, per_second * seconds)
+        gc.disable()
+        with reading:
+            busy_s, began_s = observer.processor_s(), perf_counter()
+            counts = follow(line, reading, said, first_zxid, per_second).counts
+            took_s = perf_counter() - began_s
+            busy_s = observer.processor_s() - busy_s
+    p50, p99 = (load.percentile(counts, fraction) / 1000 for fraction in (0.5, 0.99))
+    return (
+        f"{len(said) / took_s:,.0f} sets/s followed, lag {p50:.1f} ms in the median, {p99:.1f} ms at p99, "
+        f"{max(counts) / 1000:.1f} ms at the most; {busy_s / took_s:.0%} of a processor"
+    )
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Measure and print."""
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--per-second", type=load.positive, default=10_000, help="sets (default 10000)")
+    parser.add_argument("--seconds", type=load.positive, default=10, help="of them (default 10)")
+    parser.add_argument("--work-dir", type=Path, help="where the observer's data goes for the time")
+    options = parser.parse_args(arguments)
+    with socket.create_server(("127.0.0.1", 0)) as listener, scratch(options.work_dir) as work:
+        servers = f"127.0.0.1:{listener.getsockname()[1]}"
+        with RunningServer(under_test.zkstore(), work, settings={"zkstore.observe": servers}) as observer:
+            print(measure(observer, listener, options.per_second, options.seconds))
+    return 0

@@ -1,0 +1,13 @@
+"""Fault tests with real processes and real files. Start with `crash_test`, and then read `nemesis.run`.
+
+crash_test   kills servers under load, and reports lost writes and recovery times
+nemesis/     injects a seeded plan of faults into an ensemble; `crash_test` and `upgrades` are built on it
+upgrades     rolling upgrades and downgrades under load
+torture/     the client's recipes under faults
+powercut/    recovery from the disk images that a power cut can leave
+failpoints/  triggers each failpoint in turn
+corruption/  corrupts a data directory in each way in turn
+endurance    latency, memory and disk use during a long run
+
+In each folder, `cli` is the command line.
+"""

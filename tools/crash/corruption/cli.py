@@ -1,0 +1,119 @@
+"""Spoils a small store in every way in turn, and looks what a start and `zkstore verify` make of it.
+
+    python tools/damage_sweep.py
+    python tools/damage_sweep.py --flips 20000 --seed 7 --only tree/data.mdb
+
+Every bit of what LMDB's metadata pages say, every byte of the rest of them, every page of every LMDB file in several
+ways, every file as a whole (missing, empty, foreign, truncated, older, another's), every part of the directory as it
+was some time ago or gone, in all combinations, single bits anywhere; and, where a file system can be mounted, every
+page of every file in turn cannot be read. Each is tried on a store that was stopped in order and on one that was not.
+
+A start has to arrive at what was written, or to refuse with a sentence that names the place and a command that makes a
+sound directory of what is left; the command is tried. Ends with 0 if it always did, with 1 if not.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from tools.crash.corruption import bad_page
+from tools.crash.corruption.damage import DirectoryDamage, damages, unreadable
+from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.trial import RIGHT, TrialResult, attempts
+from zkstore.cli.main import main as zkstore
+
+_SHOWN_MAX: Final = 20
+_MEMORY: Final = Path("/dev/shm")
+_PROGRESS_S: Final = 10.0
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Try every damage that was chosen, and print what came of them; 1 if any went wrong."""
+    options = _parser().parse_args(arguments)
+    counts: Counter[tuple[str, str, str]] = Counter()
+    wrong: list[tuple[DirectoryDamage, TrialResult, bool]] = []
+    began_s = told_s = time.monotonic()
+    for is_clean in (True, False):
+        with tempfile.TemporaryDirectory(prefix="zkstore-damage-", dir=options.directory or _memory()) as text:
+            sample = Sample(Path(text), is_clean=is_clean)
+            chosen = _chosen(sample, Path(text), options)
+            for damage, found in attempts(sample, chosen, Path(text), run=zkstore, parallel=options.parallel):
+                counts[_kind_of_file(damage), damage.kind, found.outcome] += 1
+                if found.outcome not in RIGHT:
+                    wrong.append((damage, found, is_clean))
+                    if len(wrong) <= _SHOWN_MAX:
+                        print(_line(damage, found, is_clean), file=sys.stderr, flush=True)
+                if time.monotonic() > told_s + _PROGRESS_S:
+                    told_s = time.monotonic()
+                    print(f"{told_s - began_s:.0f} s: {counts.total()} damages", file=sys.stderr, flush=True)
+    if options.json:
+        rows = [[*key, count] for key, count in sorted(counts.items())]
+        print(json.dumps({"counts": rows, "wrong": [_line(*one) for one in wrong]}, indent=1))
+    else:
+        print("\n".join(_table(counts)))
+        print(f"{counts.total()} damages in {time.monotonic() - began_s:.0f} s; {len(wrong)} of them went wrong")
+    return 1 if wrong else 0
+
+
+def _chosen(sample: Sample, scratch: Path, options: argparse.Namespace) -> Iterator[DirectoryDamage]:
+    every = damages(sample, Random(options.seed), options.flips)
+    if bad_page.can_be_had(scratch / "page"):
+        every = chain(unreadable(sample), every)
+    else:
+        print("no file system can be mounted here: no page is unreadable", file=sys.stderr)
+    for number, damage in enumerate(every):
+        if options.only in damage.file and options.kind in damage.kind and number % options.every == 0:
+            yield damage
+
+
+def _memory() -> Path | None:
+    """Nothing here is about a disk, and memory is quicker."""
+    return _MEMORY if os.access(_MEMORY, os.W_OK) else None
+
+
+def _kind_of_file(damage: DirectoryDamage) -> str:
+    if damage.kind == "mixture":
+        return "several"
+    return "snapshots/" + Path(damage.file).name if damage.file.startswith("snapshots") else damage.file
+
+
+def _line(damage: DirectoryDamage, found: TrialResult, is_clean: bool) -> str:
+    stop = "after an orderly stop" if is_clean else "after a crash"
+    return f"{damage.file}, {damage.kind}, {stop}: {found.outcome}: {found.text}"
+
+
+def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
+    rows = sorted({(file, kind) for file, kind, _ in counts})
+    lines = [f"{'file':<22} {'damage':<20} {''.join(f'{word:>8}' for word in RIGHT)} {'wrong':>6}"]
+    for file, kind in rows:
+        told = [counts[file, kind, outcome] for outcome in RIGHT]
+        other = sum(count for key, count in counts.items() if key[:2] == (file, kind)) - sum(told)
+        lines.append(f"{file:<22} {kind:<20} {''.join(f'{count:>8}' for count in told)} {other:>6}")
+    return lines
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        description="Spoil a small store in every way in turn.",
+        epilog="example: python tools/damage_sweep.py --every 50",
+    )
+    parser.add_argument("--flips", type=int, default=2_000, metavar="N", help="single bits anywhere (default 2000)")
+    parser.add_argument("--seed", type=int, default=0, help="of what is left to chance (default 0)")
+    parser.add_argument("--only", default="", metavar="WORD", help="only files with this in their names")
+    parser.add_argument("--kind", default="", metavar="WORD", help="only damages with this in their names")
+    parser.add_argument("--parallel", type=int, default=2, metavar="N", help="so many at a time (default 2)")
+    parser.add_argument("--every", type=int, default=1, metavar="N", help="only each N-th damage (default 1)")
+    parser.add_argument("--directory", type=Path, metavar="DIR", help="where the store is made (default in memory)")
+    parser.add_argument("--json", action="store_true", help="report as JSON")
+    return parser

@@ -1,0 +1,292 @@
+"""What comes of damage: a start, and `verify`, in a child that may die of it.
+
+A start may arrive at the very tree that was written, with or without a warning, or it may refuse with a sentence that
+names the place; nothing else is right. Where it arrives, it also has to go on: what is written then has to be there at
+the next start. Where it refuses and names a command as the way back, the command has to work: it makes a directory
+that starts, with a tree that there once was.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import json
+import os
+import re
+import select
+import shutil
+import signal
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, redirect_stdout
+from io import StringIO
+from itertools import islice
+from pathlib import Path
+from shlex import split
+from typing import Final, NamedTuple, NoReturn
+
+from tools.crash.corruption.bad_page import BadPage
+from tools.crash.corruption.damage import DirectoryDamage
+from tools.crash.corruption.sample_store import MAP_BYTES, Sample, SampleWriter, checkpoint
+from zkstore import failpoints
+from zkstore.errors import DamageError, StorageError
+from zkstore.inspection.checking import verify
+from zkstore.model.tree import Tree
+from zkstore.storage import probe
+from zkstore.storage.store import Store
+
+SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"
+CRASHED, HUNG, TRACEBACK, WRONG = "crashed", "hung", "traceback", "wrong"
+UNNAMED, UNFOUND, NO_WAY_BACK = "unnamed", "unfound", "no way back"
+RIGHT: Final = (SAME, HEALED, LATER, OLDER, REFUSED)
+
+Run = Callable[[list[str]], int]
+"""zkstore's command line."""
+
+Content = dict[str, bytes | None]
+"""Of the files of a directory; None for those that are gone."""
+
+_BATCH: Final = 100
+_PATIENCE_S: Final = 120.0
+_STDERR: Final = 2
+_COMMAND: Final = re.compile("`zkstore ([^`]* NEWDIR)`")
+_ADDED: Final = range(100, 104)
+
+
+class TrialResult(NamedTuple):
+    """What came of it: one of the words above, and what was said."""
+
+    outcome: str
+    text: str
+
+
+class _Lane:
+    """A child that tries some damages one after the other, and what it has told."""
+
+    def __init__(self, damages: list[DirectoryDamage], child: int, reading: int) -> None:
+        self.damages = damages
+        self.child = child
+        self.reading = reading
+        self.unread = b""
+        self.count = 0
+
+
+def attempts(
+    sample: Sample, damages: Iterable[DirectoryDamage], scratch: Path, *, run: Run | None = None, parallel: int = 1
+) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
+    """Start on copies with these damages, below `scratch`, in children, so many at a time.
+
+    With `run`, zkstore's command line, the ways back that refusals name are gone, too.
+    """
+    left = iter(damages)
+    lanes: dict[int, _Lane] = {}
+    places = list(range(parallel))
+    again: list[list[DirectoryDamage]] = []
+    while True:
+        while places and (batch := again.pop() if again else list(islice(left, _BATCH))):
+            place = places.pop()
+            lanes[place] = _begun(sample, batch, scratch / str(place), run)
+        if not lanes:
+            return
+        by_reading = {lane.reading: place for place, lane in lanes.items()}
+        ready, _, _ = select.select(list(by_reading), [], [], _PATIENCE_S)
+        if not ready:
+            for lane in lanes.values():
+                os.kill(lane.child, signal.SIGALRM)
+            continue
+        for reading in ready:
+            place = by_reading[reading]
+            lane = lanes[place]
+            received = os.read(reading, 1 << 16)
+            *lines, lane.unread = (lane.unread + received).split(b"\n")
+            for line in lines:
+                yield lane.damages[lane.count], TrialResult(*json.loads(line))
+                lane.count += 1
+            if not received:
+                del lanes[place]
+                places.append(place)
+                yield from _ended(lane)
+                again += [lane.damages[lane.count :]] if lane.count < len(lane.damages) else []
+
+
+def attempt(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None = None) -> TrialResult:
+    """The same with one damage."""
+    ((_, found),) = attempts(sample, [damage], scratch, run=run)
+    return found
+
+
+def _ended(lane: _Lane) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
+    """A child that ended before it reported all its damages has died of the next one."""
+    os.close(lane.reading)
+    _, status = os.waitpid(lane.child, 0)
+    if lane.count < len(lane.damages):
+        code = os.waitstatus_to_exitcode(status)
+        name = signal.Signals(-code).name if code < 0 else f"exit code {code}"
+        yield lane.damages[lane.count], TrialResult(HUNG if code == -signal.SIGALRM else CRASHED, name)
+        lane.count += 1
+
+
+def _begun(sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> _Lane:
+    reading, writing = os.pipe()
+    child = os.fork()
+    if child == 0:
+        faulthandler.disable()  # how it dies is told by its parent
+        os.close(reading)
+        _report(writing, sample, damages, scratch, run)
+    os.close(writing)
+    return _Lane(damages, child, reading)
+
+
+def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratch: Path, run: Run | None) -> NoReturn:
+    """In the child: try one after the other, and tell the parent."""
+    try:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR)
+        vars(probe)["refuse_fatal"] = lambda path: None  # which would catch, at a price, what must not get there
+        for damage in damages:
+            try:
+                found = _tried(sample, damage, scratch, run)
+            except BaseException:  # noqa: BLE001
+                found = TrialResult(TRACEBACK, traceback.format_exc()[-1_500:])
+            os.write(writing, json.dumps(found).encode() + b"\n")
+    finally:
+        os._exit(0)
+
+
+def _tried(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
+    content = _lay_out(sample, damage, scratch)
+    with ExitStack() as stack:
+        if damage.unreadable is not None:
+            stack.enter_context(BadPage(scratch / damage.file, damage.unreadable))
+        failpoints.arm(damage.armed)
+        stack.callback(failpoints.arm, "")
+        try:
+            writer, found = _start(sample, damage, scratch)
+        except StorageError as error:
+            failpoints.arm("")
+            lack = "" if run is None else _lack(str(error), sample, _has_snapshot(sample, content), scratch, run)
+            writer, found = None, _refused(error, lack, scratch)
+    if writer is not None and not _is_there(writer, scratch):
+        found = TrialResult(WRONG, "what was written afterwards is not there")
+    if (found.outcome in (HEALED, LATER, REFUSED) or damage.is_read) and not damage.armed:
+        return _verified(sample, damage, found, scratch)
+    return found
+
+
+def _is_there(writer: SampleWriter, scratch: Path) -> bool:
+    """Whether the next start finds what was written after this one."""
+    store = Store.open(scratch, map_bytes=MAP_BYTES)
+    try:
+        return _is_same(store.recover().tree, writer.tree)
+    finally:
+        store.close()
+
+
+def _verified(sample: Sample, damage: DirectoryDamage, found: TrialResult, scratch: Path) -> TrialResult:
+    """What came of it, if `verify` finds the same damage, too."""
+    _lay_out(sample, damage, scratch)
+    with ExitStack() as stack:
+        if damage.unreadable is not None:
+            stack.enter_context(BadPage(scratch / damage.file, damage.unreadable))
+        verified = verify(scratch)
+    # Salvage is no damage to `verify`: it tells of it in another way.
+    if verified.findings or (verified.awaiting and found.outcome == HEALED):
+        return found
+    return TrialResult(UNFOUND, f"`verify` says nothing; {found.outcome}: {found.text}")
+
+
+def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[SampleWriter | None, TrialResult]:
+    """Start and go on; None if it arrives where it must not. Raises StorageError."""
+    store = Store.open(scratch, map_bytes=MAP_BYTES)
+    try:
+        recovered = store.recover()
+        tree, warnings = recovered.tree, recovered.report.warnings
+        end = sample.ends.get(tree.zxid)
+        is_older = damage.may_be_older and end is not None and end.digest == tree.digest
+        if end is None or not (is_older or _is_same(tree, sample.tree)):
+            return None, TrialResult(WRONG, f"it arrives at zxid {tree.zxid:#x} of {sample.tree.zxid:#x}: {warnings}")
+        found = TrialResult(HEALED, warnings[0]) if warnings else TrialResult(SAME, "")
+        if tree.zxid != sample.tree.zxid:
+            found = TrialResult(OLDER, f"zxid {tree.zxid:#x}")
+        elif not warnings:
+            found = _read_history(store, scratch)
+        writer = SampleWriter(tree, end.crc)
+        for number in _ADDED[:-1]:
+            writer.add(store, number)
+        checkpoint(writer.tree, store)
+        writer.add(store, _ADDED[-1])
+        return writer, found
+    finally:
+        store.close()
+
+
+def _read_history(store: Store, scratch: Path) -> TrialResult:
+    """What lies before the checkpoint is nothing to a start. It is told of when it is read."""
+    try:
+        for _ in store.log.read(store.log.start.zxid):
+            pass
+    except DamageError as error:
+        return TrialResult(LATER if str(scratch) in str(error) else UNNAMED, str(error))
+    return TrialResult(SAME, "")
+
+
+def _refused(error: StorageError, lack: str, scratch: Path) -> TrialResult:
+    text = str(error)
+    if str(scratch) not in text:
+        return TrialResult(UNNAMED, text)
+    return TrialResult(NO_WAY_BACK, f"{lack}: {text}") if lack else TrialResult(REFUSED, text)
+
+
+def _lack(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run) -> str:
+    """What is wrong with the ways back that a refusal names; empty if nothing is."""
+    commands = _COMMAND.findall(text)
+    if not commands:
+        return "it names no command"
+    new = scratch.with_name(f"{scratch.name}.new")
+    for command in commands:
+        shutil.rmtree(new, ignore_errors=True)
+        with redirect_stdout(StringIO()):
+            code = run([str(new) if word == "NEWDIR" else word for word in split(command)])
+        if code == 1 and not can_be_saved:
+            continue  # as it says itself
+        if code:
+            return f"`{command}` ends with {code}"
+        store = Store.open(new, map_bytes=MAP_BYTES)
+        tree = store.recover().tree
+        store.close()
+        end = sample.ends.get(tree.zxid)
+        if end is None or end.digest != tree.digest:
+            return f"`{command}` makes a tree that there never was"
+    return ""
+
+
+def _has_snapshot(sample: Sample, content: Content) -> bool:
+    """Whether a whole one is there still."""
+    folders = {str(Path(file).parent) for file in content if file.startswith("snapshots/")}
+    return any(
+        content.get(f"{folder}/data.mdb") is not None
+        and all(content.get(f"{folder}/{file}") == files.get(f"{folder}/{file}") for file in ("data.mdb", "checksum"))
+        for folder in folders
+        for files in (sample.files, sample.older)
+    )
+
+
+def _lay_out(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Content:
+    """A copy of the sample, with the damage."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    content: Content = {**sample.files}
+    for file, instead, at in damage.changes:
+        was = content.get(file)
+        if at is not None and was is not None and instead is not None:
+            content[file] = was[:at] + instead + was[at + len(instead) :]
+        else:
+            content[file] = instead
+    scratch.mkdir(parents=True)
+    for file, held in content.items():
+        if held is not None:
+            place = scratch / file
+            place.parent.mkdir(parents=True, exist_ok=True)
+            place.write_bytes(held)
+    return content
+
+
+def _is_same(tree: Tree, other: Tree) -> bool:
+    return (tree.records, tree.sessions, tree.zxid) == (other.records, other.sessions, other.zxid)

@@ -1,0 +1,19 @@
+"""`zkstore serve` whose LMDB files are mapped small, so that a little load has to make the maps grow.
+
+python -m tools.crash.failpoints.small_map CLOCK_FILE serve --data-dir data
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import Final
+
+from tools.harness.servers import clock
+from zkstore.storage.store import Store
+
+MAP_BYTES: Final = 64 << 10
+
+if __name__ == "__main__":
+    setattr(Store, "open", partial(Store.open, map_bytes=MAP_BYTES))  # noqa: B010
+    clock.main(sys.argv[1:])

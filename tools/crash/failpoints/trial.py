@@ -1,0 +1,282 @@
+"""One failpoint with one action: a load until it strikes, then starts without help, calm, and the verdict."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from random import Random
+from signal import SIGKILL, SIGTERM
+from typing import Any, Final
+
+from tools.crash.failpoints.loads import Load, StruckError, loads_of, servers_of
+from tools.harness.checkers.check import Allowances
+from tools.harness.clients.workloads import Workload
+from tools.harness.real_runs.run import RecordedRun
+from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
+from tools.harness.servers.fork_server import Nursery
+from zkstore.failpoints import FAILPOINTS
+from zkstore.storage.directory import locate
+
+TIMEOUT_MS: Final = 1_500
+
+_CLIENTS: Final = 6
+_THINK_US: Final = 15_000
+_TICK_MS: Final = 250
+_SERVE_US_MAX: Final = 180_000_000  # on a machine that is busy with other things
+_STOP_US_MAX: Final = 60_000_000
+_AFTER_US: Final = 1_200_000
+_AGAIN_US: Final = 1_500_000
+_KEEPS_ALL: Final = ("--history-bytes-max", str(1 << 40))
+_KEPT_OF_HISTORY: Final = {"history": "100K", "far_behind": "200K"}
+"""By load. It is more than a server writes in one life without big values: what it drops must have been read."""
+
+_CHECKPOINTS: Final = ("--checkpoint-txns", "40")
+
+ACTIONS: Final = ("crash", "delay(250)@1-4")
+
+
+@dataclass(slots=True)
+class PlayOutcome:
+    """What came of it.
+
+    Attributes:
+        problems: all that is wrong; empty where nothing is.
+        has_struck: the failpoint was reached.
+        answered: requests that were answered.
+        refused: the server ended by itself, with a sentence, for the error that it met.
+    """
+
+    name: str
+    action: str
+    load: str
+    has_struck: bool = False
+    answered: int = 0
+    refused: bool = False
+    took_s: float = 0.0
+    problems: list[str] = field(default_factory=list)
+
+    def to_json(self) -> dict[str, Any]:
+        """The record of a trial that `--json` prints."""
+        return asdict(self)
+
+
+def trials(name: str) -> list[tuple[str, str, Load]]:
+    """All that is tried at one failpoint: every action in every load, every error once."""
+    found = [(name, action, load) for load in loads_of(name) for action in ACTIONS]
+    for error in FAILPOINTS[name].errors:
+        if error not in ("EDQUOT", "ENFILE", "EROFS"):  # which are handled as ENOSPC, EMFILE and EIO are
+            found.append((name, f"fail({error})@1-3", loads_of(name)[-1]))
+    return found
+
+
+class Play(RecordedRun):
+    """One trial, with its files below an empty directory; the servers are processes of the nursery's."""
+
+    def __init__(self, name: str, action: str, load: Load, root: Path, nursery: Nursery) -> None:
+        self.outcome = PlayOutcome(name, action, load.__name__)
+        self._name = name
+        self._armed = f"{name}={action}"
+        if name in ("log.append.after_failure", "write.failed"):  # Something has to fail first.
+            self._armed += ";log.journal.before_sync=fail(ENOSPC)@9"
+        self._load = load
+        count = servers_of(load)
+        flags = {server_id: self._flags(server_id, count) for server_id in range(1, count + 1)}
+        super().__init__(RealEnsemble(root, count, flags, tick_ms=_TICK_MS, nursery=nursery))
+        self._served_us = 0
+        self._workload = Workload(
+            self._sockets,
+            self._history,
+            Random(f"sweep {name} {action}"),
+            tuple(self.servers),
+            count=_CLIENTS,
+            timeouts_ms=(TIMEOUT_MS,),
+            think_us=_THINK_US,
+            is_small=load.__name__ in _KEPT_OF_HISTORY,
+        )
+
+    def _flags(self, server_id: int, count: int) -> tuple[str, ...]:
+        """Of several servers one keeps all of history, for the verdict; all others may need a tree, and send one."""
+        kept = _KEPT_OF_HISTORY.get(self._load.__name__) if count == 1 or server_id > 1 else None
+        return (*_CHECKPOINTS, *(("--history-bytes-max", kept) if kept else _KEEPS_ALL))
+
+    def run(self) -> PlayOutcome:
+        """Live the load until the failpoint strikes, recover, rest, and judge."""
+        began_s = time.monotonic()
+        outcome = self.outcome
+        try:
+            self._workload.start()
+            with suppress(StruckError):
+                self._load(self)
+            outcome.has_struck = self._has_struck()
+            if not outcome.has_struck:
+                outcome.problems.append("the load never comes there")
+            self._recover()
+            self._rest()
+        finally:
+            self._close()
+        for server in self.servers.values():
+            outcome.problems += [f"server {server.server_id} had a traceback:\n{each}" for each in server.tracebacks()]
+        self._judge()
+        outcome.took_s = round(time.monotonic() - began_s, 1)
+        return outcome
+
+    # --- what loads ask for: `loads.Scene` ----------------------------------------------------------
+
+    def start(self, *ids: int, armed: bool = True) -> None:
+        """See `loads.Scene`, also for what follows."""
+        for server_id in ids:
+            self._launch(self.servers[server_id], self._armed if armed else "")
+
+    def serve(self, *ids: int) -> None:
+        """Raises StruckError also where it takes too long; then that is among the problems."""
+
+        def is_served() -> bool:
+            return all(self.servers[each].is_ready for each in ids) if ids else self._is_served()
+
+        self._load_until(_SERVE_US_MAX, is_served)
+        if not is_served():
+            self.outcome.problems.append(f"no clients are served within {_SERVE_US_MAX // 1_000_000} s")
+            raise StruckError
+
+    def work(self, for_s: float, answers: int = 0) -> None:
+        """Ends without them if the answers do not come in time, and says nothing."""
+        wanted = self._answers() + answers
+        self._load_until(int(for_s * 1_000_000), lambda: False)
+        self._load_until(_SERVE_US_MAX, lambda: self._answers() >= wanted)
+
+    def stop(self, *ids: int) -> None:
+        """A server that does not end in time is killed, and that is among the problems."""
+        for server_id in ids:
+            self.servers[server_id].send(SIGTERM)
+        self._disturbed()
+        self._load_until(_STOP_US_MAX, lambda: self._have_ended(*ids))
+        for server_id in ids:
+            if self.servers[server_id].is_running:
+                self.outcome.problems.append(f"server {server_id} does not stop")
+                self.servers[server_id].kill()
+
+    def kill(self, *ids: int) -> None:
+        """The history is told of one disturbance, when all of these are gone."""
+        for server_id in ids:
+            self.servers[server_id].kill()
+        self._disturbed()
+
+    def leader(self) -> int:
+        leaders = self._ensemble.leaders()
+        return leaders[max(leaders)] if leaders else max(self.servers)
+
+    # --- after the strike -----------------------------------------------------------------------------
+
+    def _recover(self) -> None:
+        """Start the servers that have ended, unarmed and without repair, and those that the failpoint may still strike.
+
+        The others go on by themselves, also if it has struck them. From now on all history is kept.
+        """
+        self._go_on(_AFTER_US)
+        self._restart_ended()
+        for server in self.servers.values():
+            if not self._is_harmless(server):
+                server.kill()
+                self._restart_ended()
+        self._go_on_until(_SERVE_US_MAX, self._are_ready)
+        self._served_us = self._sockets.now_us
+        before = self._answers()
+        self._go_on_until(_SERVE_US_MAX, lambda: self._answers() > before)
+        self._go_on(_AGAIN_US)
+        if not self._is_served():
+            self.outcome.problems.append("nobody is served when all is well again")
+        elif self._answers() == before:
+            self.outcome.problems.append("nobody is answered when all is well again")
+
+    def _are_ready(self) -> bool:
+        """Whether all serve; on a busy machine one may end only now, over what has struck long before."""
+        self._restart_ended()
+        return all(server.is_ready for server in self.servers.values())
+
+    def _is_harmless(self, server: EnsembleServer) -> bool:
+        if self._load.__name__ == "history":
+            return False  # It would drop what the verdict needs.
+        return not server.is_armed or ("@" in self._armed and self._has_struck(server))
+
+    def _restart_ended(self) -> None:
+        for server in self.servers.values():
+            if server.is_running:
+                continue
+            bad = _bad_end(server, may_refuse="fail(" in self._armed)
+            if bad is not None:
+                self.outcome.problems.append(bad)
+            elif server.exit_code in (1, 2):
+                self.outcome.refused = True
+            self._launch(server, "", *_KEEPS_ALL)
+
+    def _rest(self) -> None:
+        self._let_clients_rest(TIMEOUT_MS, _SERVE_US_MAX)
+        for server in self.servers.values():
+            if not server.is_running:
+                text = _bad_end(server, may_refuse=False) or f"server {server.server_id} has ended by itself"
+                self.outcome.problems.append(text)
+            server.send(SIGTERM)
+        self._go_on_until(_STOP_US_MAX, lambda: self._have_ended(*self.servers))
+        for server in self.servers.values():
+            if server.exit_code != 0:
+                self.outcome.problems.append(
+                    f"server {server.server_id} ended with {server.exit_code} when it was told to"
+                )
+
+    def _judge(self) -> None:
+        self._read_disks()
+        self._history.led(max(self._history.calm_us, self._served_us))
+        allowances = Allowances(
+            tick_us=self._tick_us,
+            clock_error=0.05,
+            settle_us=5_000_000,
+            quiet_us=(SYNC_LIMIT + 6) * self._tick_us,
+            behind_us=60_000_000,
+            serve_us=240_000_000,
+        )
+        verdict, findings = self._verdict(allowances)
+        self.outcome.problems += [*findings, *map(str, verdict.violations)]
+        self.outcome.answered = self._answers()
+
+    # --- inside -----------------------------------------------------------------------------------------
+
+    def _launch(self, server: EnsembleServer, armed: str, *flags: str) -> None:
+        if server.starts:
+            self._ended(server)
+        self._disturbed()
+        server.start(armed, flags)
+
+    def _take(self, server: EnsembleServer) -> None:
+        """Read what it has logged. Without its format file it has never come so far as to serve anybody."""
+        if locate(server.directory).format.exists():
+            super()._take(server)
+
+    def _is_served(self) -> bool:
+        ready = sum(server.is_ready for server in self.servers.values())
+        return ready > len(self.servers) // 2
+
+    def _has_struck(self, *servers: EnsembleServer) -> bool:
+        """Whether the failpoint has ever struck one of these servers, or any."""
+        return any(f"failpoint {self._name}: ".encode() in server.log() for server in servers or self.servers.values())
+
+    def _load_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
+        """Go on until something holds, or no server runs. Raises StruckError as soon as the failpoint has struck."""
+        self._go_on_until(at_most_us, lambda: holds() or self._has_struck() or self._have_ended(*self.servers))
+        if self._has_struck():
+            self._disturbed()
+            raise StruckError
+
+    def _have_ended(self, *ids: int) -> bool:
+        return not any(self.servers[server_id].is_running for server_id in ids)
+
+
+def _bad_end(server: EnsembleServer, *, may_refuse: bool) -> str | None:
+    """What is wrong with how its process has ended, if it has. To refuse with a sentence may be right."""
+    code, output = server.exit_code, server.log_since_start()
+    has_refused = code in (1, 2) and (b'"level": "critical"' in output or b"zkstore serve: " in output)
+    if code in (None, 0, -SIGKILL) or (may_refuse and has_refused):
+        return None
+    return f"server {server.server_id} ended with {code}: {server.log()[-1_000:].decode(errors='replace')}"

@@ -1,0 +1,121 @@
+"""Runs real servers, under recorded clients, through faults that a seed chooses, and judges all that was recorded.
+
+    python tools/nemesis.py --minutes 1
+    python tools/nemesis.py --minutes 20 --servers 5 --first-seed 100
+    python tools/nemesis.py --seed 7 --kinds kill,pause
+    python tools/nemesis.py --replay nemesis-7.json
+
+A seed names the clients and the faults, which are printed as they come; how long everything takes is the machine's
+affair, so a seed is no replay. Each seed gets new servers and --seconds of faults, and then about half a minute in
+which all must come right. Where something is wrong, the servers' data and logs are kept, and the report names them.
+
+Faults of the network need the right to make network namespaces, those of power and of full disks the right to mount;
+as root, normally. Slow disks need strace.
+
+Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from tools.crash.nemesis import report
+from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, read_case
+from tools.crash.nemesis.run import Kept, run_and_keep
+from tools.harness.command_line import clean_up_on_sigterm, seeds
+from tools.harness.real_runs.faults import KINDS, kinds_in
+from zkstore.errors import ConfigError
+
+_SHOWN_MAX: Final = 10
+_LOCAL, _UPGRADING = 0.2, 0.8
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run every case, and print; 1 if any had problems, 2 if it cannot be run so."""
+    options = _parser().parse_args(arguments)
+    clean_up_on_sigterm()
+    # Where the report is JSON, progress must not come between.
+    tell = partial(print, file=sys.stderr if options.json else sys.stdout, flush=True)
+    began_s = time.monotonic()
+    runs: list[Kept] = []
+    try:
+        for case in _cases(options):
+            tell(f"seed {case.seed}")
+            runs.append(_run(case, options.output, tell))
+    except ConfigError as error:
+        print(f"nemesis: {error}", file=sys.stderr)
+        return 2
+    records = [kept.to_json() for kept in runs]
+    if options.json:
+        print(json.dumps(records))
+    else:
+        found = report.summary(records, runs[0].outcome.case.kinds, time.monotonic() - began_s)
+        print("\n".join(report.text(found, "nemesis.py")))
+    return 1 if any(kept.outcome.problems for kept in runs) else 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        description="Run real servers, under recorded clients, through faults.",
+        epilog="example: python tools/nemesis.py --minutes 5",
+    )
+    amount = parser.add_mutually_exclusive_group()
+    amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for so long, one at least (default 1)")
+    amount.add_argument("--seed", type=int, metavar="S", help="run this seed only")
+    amount.add_argument("--replay", type=Path, metavar="FILE", help="run the case that a failed run has left behind")
+    parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="where to begin (default 0)")
+    parser.add_argument("--seconds", type=float, default=30, metavar="S", help="of faults for each seed (default 30)")
+    parser.add_argument("--servers", type=int, choices=(3, 5, 7), default=3, help="how many (default 3)")
+    parser.add_argument("--clients", type=int, default=8, metavar="N", help="how many (default 8)")
+    parser.add_argument("--kinds", default="", metavar="K,...", help=f"faults: {', '.join(KINDS)} (default all)")
+    parser.add_argument("--json", action="store_true", help="report as JSON; progress goes to stderr")
+    parser.add_argument("--output", type=Path, default=Path(), metavar="DIR", help="where data is kept (default here)")
+    return parser
+
+
+def _cases(options: argparse.Namespace) -> Iterator[NemesisCase]:
+    """Raises ConfigError if the file to replay is none."""
+    if options.replay is not None:
+        yield read_case(options.replay)
+        return
+    kinds = kinds_in(options.kinds)
+    first = NemesisCase(options.first_seed, options.servers, int(options.seconds * 1000), options.clients, kinds)
+    if options.seed is not None:
+        yield _with_sessions(replace(first, seed=options.seed))
+        return
+    for seed in seeds(options.first_seed, time.time() + 60 * (1 if options.minutes is None else options.minutes)):
+        yield _with_sessions(replace(first, seed=seed))
+
+
+def _with_sessions(case: NemesisCase) -> NemesisCase:
+    """Some seeds have local sessions, most of which may be upgraded."""
+    random = Random(f"sessions {case.seed}")
+    are_local = random.random() < _LOCAL
+    return replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < _UPGRADING)
+
+
+def _run(case: NemesisCase, output: Path, tell: partial[None]) -> Kept:
+    """One seed, and what is to be said of it."""
+    kept = run_and_keep(case, output, "nemesis", tell)
+    for problem in kept.outcome.problems[:_SHOWN_MAX]:
+        tell(f"WRONG {problem}")
+    where = "" if kept.directory is None else f"; data and logs are kept in {kept.directory}, case: {kept.case_file}"
+    tell(f"seed {case.seed}: {_line(kept.outcome)}{where}")
+    return kept
+
+
+def _line(outcome: NemesisOutcome) -> str:
+    problems = f"{len(outcome.problems)} problems" if outcome.problems else "nothing was wrong"
+    return (
+        f"{problems}; {sum(outcome.struck.values())} faults, {outcome.epochs} leaders, {outcome.answers} of"
+        f" {outcome.calls} requests answered, {outcome.txns} txns"
+    )

@@ -1,0 +1,104 @@
+"""Servers that are replaced, one after the other, by those of another release, and back, while clients write.
+
+In the first round all go from the release to today's code, in the second one back, and so on. The way back stays open,
+however long it takes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import ClassVar, Final, NamedTuple
+
+from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
+from tools.crash.nemesis.run import Run, ensemble_of
+from tools.crash.nemesis.sandbox import Places
+from tools.harness import old_releases
+from tools.harness.command_line import Tell
+from tools.harness.real_runs.faults import Restart
+from tools.harness.servers.ensemble import EnsembleServer
+
+_VOTERS: Final = range(1, 4)
+_WORK_US: Final = 300_000
+_PATIENCE_US: Final = 60_000_000
+
+
+class TwoReleaseServer(EnsembleServer):
+    """A server whose process is of the other release at each start. The leader is killed, the others are stopped."""
+
+    released: ClassVar[Path]
+    killed = 0
+
+    def environ(self) -> dict[str, str]:
+        """The next process imports the release and this checkout in turn."""
+        return old_releases.importing(self.released if self.starts % 2 == 0 else old_releases.ROOT)
+
+    def terminate(self, now_us: int) -> None:
+        """SIGKILL for a leader, SIGTERM for others."""
+        self.follow_log(now_us)
+        if self.roles and self.roles[-1].epoch:
+            self.killed += 1
+            self.kill()
+        else:
+            super().terminate(now_us)
+
+
+class Upgraded(NamedTuple):
+    """What came of it, and the servers, which have ended."""
+
+    outcome: NemesisOutcome
+    servers: Sequence[TwoReleaseServer]
+
+    @property
+    def problems(self) -> list[str]:
+        """All that is wrong, as text."""
+        return self.outcome.problems
+
+    @property
+    def standstill_us(self) -> int:
+        """The longest time in which no write was answered, though some were asked; 0 for what is no outage."""
+        return max((outage.until_us - outage.from_us for outage in self.outcome.timeline.outages), default=0)
+
+
+def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: Tell) -> Upgraded:
+    """Three servers that begin with a release's `code`; in each round all are replaced, in that order.
+
+    Their files are put below `root`, which is empty.
+    """
+
+    class OfRelease(TwoReleaseServer):
+        released = code
+
+    case = NemesisCase(seed, clients=4, kinds=("restart",), timeouts_ms=(4_000,), calm_ms=1_000)
+    with ExitStack() as stack:
+        places = Places(case, _VOTERS, root, stack)
+        ensemble = ensemble_of(case, places, root, stack, OfRelease, "zkstore.upgradeHold=true\n")
+        run = _Upgrades(case, ensemble, places, tell)
+        run.order = [server_id for each in rounds for server_id in each]
+        outcome = run.play()
+    return Upgraded(outcome, [server for server in ensemble.servers.values() if isinstance(server, TwoReleaseServer)])
+
+
+class _Upgrades(Run):
+    """A run in which one server after the other is replaced, each once all serve again."""
+
+    order: Sequence[int] = ()
+
+    def _let_strike(self, began_us: int) -> None:
+        for done, server_id in enumerate(self.order):
+            self._await_starts(len(_VOTERS) + done)
+            self._striker.schedule(Restart((self._sockets.now_us - began_us) // 1000, server_id), began_us)
+        self._await_starts(len(_VOTERS) + len(self.order))
+
+    def _await_starts(self, starts: int) -> None:
+        """Until that many processes have been started, all servers serve, and clients have worked for a while."""
+        servers = self._ensemble.servers.values()
+
+        def all_serve() -> bool:
+            return sum(server.starts for server in servers) == starts and all(server.serves for server in servers)
+
+        self._go_on_until(_PATIENCE_US, all_serve)
+        if not all_serve():
+            self._stage.find(f"not all servers serve after {starts} starts")
+        self._go_on(_WORK_US)

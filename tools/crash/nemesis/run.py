@@ -1,0 +1,310 @@
+"""One whole run: servers, clients, faults; then calm, rest, the end of all servers at once, and the verdict."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final, NamedTuple
+
+from tools.crash.nemesis import disk, timeline
+from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
+from tools.crash.nemesis.fault_injection import Stage, Striker
+from tools.crash.nemesis.reconfig_client import Admin
+from tools.crash.nemesis.sandbox import Places
+from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.history import Call
+from tools.harness.clients import reconfig
+from tools.harness.clients.workloads import Workload
+from tools.harness.command_line import Tell
+from tools.harness.real_runs.run import RecordedRun
+from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
+from tools.harness.servers.ensemble_under_test import srvr_line
+from tools.harness.servers.fork_server import Nursery
+from zkstore.model.acl import digest_id
+
+_TICK_MS: Final = 300
+_SETTINGS: Final = f"reconfigEnabled=true\nDigestAuthenticationProvider.superDigest={digest_id(reconfig.CREDENTIAL)}\n"
+_START_US_MAX: Final = 60_000_000
+_MEMBERS_US_MAX: Final = 60_000_000
+_SERVED_US_MAX: Final = 60_000_000
+_SLACK: Final = 20
+"""What is to be over in a certain time gets so many times longer as clients were called too late at most: a machine
+that is busy with something else holds up the servers, too."""
+_ALIKE_US_MAX: Final = 60_000_000
+_PROGRESS_US: Final = 500_000
+_TOLD_EVERY: Final = 10
+_ASK_S: Final = 1.0
+
+
+class RunProgress(NamedTuple):
+    """How far a run is: faults that struck, processes started, requests and answers so far."""
+
+    struck: int
+    starts: int
+    calls: int
+    at_us: int
+
+
+Look = Callable[[RunProgress], None]
+
+
+class Kept(NamedTuple):
+    """What came of a case.
+
+    Attributes:
+        directory: with the servers' data and logs; None if nothing was wrong.
+        case_file: the case with its plan of faults, to be run again; None if nothing was wrong.
+    """
+
+    outcome: NemesisOutcome
+    directory: Path | None
+    case_file: Path | None
+
+    def to_json(self) -> dict[str, Any]:
+        """For reports, and for programs."""
+        where = {"kept": self.directory and str(self.directory), "case_file": self.case_file and str(self.case_file)}
+        return {**self.outcome.to_json(), **where}
+
+
+def run_and_keep(case: NemesisCase, output: Path, name: str, tell: Tell, look: Look | None = None) -> Kept:
+    """Run a case; what must be kept is kept in `output`. Raises ConfigError for kinds that cannot be had here."""
+    directory, case_file = output / f"{name}-{case.seed}", output / f"{name}-{case.seed}.json"
+    with tempfile.TemporaryDirectory(prefix="zkstore-nemesis-") as root:
+        # A disk's image is a sparse file, and its content is there without it.
+        ignored = shutil.ignore_patterns("*.image")
+        keep = partial(shutil.copytree, root, directory, dirs_exist_ok=True, ignore=ignored)
+        outcome = run(case, Path(root), tell, keep, look)
+    if not outcome.problems:
+        return Kept(outcome, None, None)
+    write_case(case_file, outcome)
+    return Kept(outcome, directory, case_file)
+
+
+def run(
+    case: NemesisCase, root: Path, tell: Tell, keep: Callable[[], object], look: Look | None = None
+) -> NemesisOutcome:
+    """Run a case with its files below `root`, which is empty. Raises ConfigError for kinds that cannot be had here.
+
+    `keep` is called if something was wrong, while all of the files, also those on small disks, are still there.
+    `look` is called twice a second.
+    """
+    with ExitStack() as stack:
+        # There is one server more than the case has, which can come and go.
+        places = Places(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
+        outcome = Run(case, ensemble_of(case, places, root, stack), places, tell, look).play()
+        if outcome.problems:
+            keep()
+        return outcome
+
+
+def ensemble_of(
+    case: NemesisCase,
+    places: Places,
+    root: Path,
+    stack: ExitStack,
+    kind: type[EnsembleServer] = EnsembleServer,
+    settings: str = "",
+) -> RealEnsemble:
+    """The servers of a case, not yet started; `stack` kills them."""
+    if case.local_sessions:
+        upgrades = str(case.upgrades_sessions).lower()
+        settings += f"localSessionsEnabled=true\nlocalSessionsUpgradingEnabled={upgrades}\n"
+    flags = ["--checkpoint-txns", str(case.checkpoint_txns), "--history-bytes-max", str(case.history_bytes_max)]
+    ensemble = RealEnsemble(
+        root,
+        case.servers,
+        dict.fromkeys(places.directories, flags),
+        tick_ms=_TICK_MS,
+        settings=_SETTINGS + settings,
+        network=places.namespaces,
+        directories=places.directories,
+        nursery=stack.enter_context(closing(Nursery())) if case.forks else None,
+        kind=kind,
+    )
+    stack.callback(ensemble.kill)
+    return ensemble
+
+
+class Run(RecordedRun):
+    """A recorded run under the faults of a case."""
+
+    def __init__(
+        self, case: NemesisCase, ensemble: RealEnsemble, places: Places, tell: Tell, look: Look | None = None
+    ) -> None:
+        super().__init__(ensemble, local_sessions=case.local_sessions, upgrades=case.upgrades_sessions)
+        self._case = case
+        self._look = look
+        self._reports = 0
+        self._tell = tell
+        self._outcome = NemesisOutcome(case, places.kinds)
+        changes_members = "members" in places.kinds
+        found = tuple(ensemble.servers if changes_members else ensemble.voters)
+        self._admin: Admin | None = None
+        if changes_members:
+            random, voters = Random(f"admin {case.seed}"), tuple(ensemble.voters)
+            self._admin = Admin(
+                self._sockets, self._history, random, voters, ensemble.line, timeout_ms=case.timeouts_ms[-1]
+            )
+        self._stage = Stage(
+            self._sockets, ensemble, places, self._disturbed, self._is_served, self._ended, self._damage, tell
+        )
+        self._striker = Striker(self._stage, self._admin)
+        self._workload = Workload(
+            self._sockets,
+            self._history,
+            Random(f"clients {case.seed}"),
+            found,
+            count=case.clients,
+            timeouts_ms=case.timeouts_ms,
+            think_us=case.think_us,
+            are_loyal=case.local_sessions,
+        )
+
+    def _is_served(self, since_us: int) -> bool:
+        """Whether a client was answered since then."""
+        newest = self._history.channels[-2 * self._case.clients :]
+        return any(
+            isinstance(item, Call) and item.returned_us > since_us
+            for channel in newest
+            for item in channel.received[-1:]
+        )
+
+    def _damage(self, server: EnsembleServer, of_log: bool, place_permille: int) -> None:
+        """Read its log first: once it has begun anew, that history may be nowhere else."""
+        self._take(server)
+        self._shelf.put_away(server.server_id)
+        disk.damage(server.directory, of_log, place_permille)
+
+    def play(self) -> NemesisOutcome:
+        """Start the servers, strike them under load, let all come to rest, and judge."""
+        outcome, stage = self._outcome, self._stage
+        try:
+            for voter in self._ensemble.voters:
+                self.servers[voter].start()
+            self._go_on_until(_START_US_MAX, lambda: self._is_led() or bool(self._ensemble.unexpected_ends()))
+            for server in self._ensemble.unexpected_ends():
+                stage.findings.append(f"server {server.server_id} does not start:\n{server.last_words()}")
+            if not stage.findings and not self._is_led():
+                stage.findings.append(f"nobody leads within {_START_US_MAX // 1_000_000} s of the start")
+            if stage.findings:
+                outcome.findings += stage.findings
+                return outcome
+            began_us = self._sockets.now_us
+            self._work(began_us)
+            self._rest()
+        finally:
+            self._close()
+        outcome.timeline = timeline.drawn_from(self._history, self._striker.strikes, began_us, self._history.rested_us)
+        self._judge()
+        return outcome
+
+    def _work(self, began_us: int) -> None:
+        self._workload.start()
+        if self._admin is not None:
+            self._admin.start()
+        self._striker.watch()
+        self._report()
+        self._let_strike(began_us)
+        self._striker.heal()
+        self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all is well again")
+        self._go_on(self._case.calm_ms * 1000)
+        self._go_on_until(_SERVED_US_MAX, self._workload.is_everybody_served)
+        admin = self._admin
+        if admin is not None:
+            self._go_on_until(_MEMBERS_US_MAX, lambda: admin.is_content)
+            if not admin.is_content:
+                self._stage.find(f"the members do not become {admin.wanted}; they are {admin.found}")
+            self._striker.see_off()
+
+    def _let_strike(self, began_us: int) -> None:
+        """Schedule the faults, and let the clients work until their time is over."""
+        faults = self._case.faults(self._outcome.kinds)
+        if self._case.in_turn and faults:
+            self._stage.later(faults[0].at_ms, lambda: self._striker.schedule_in_turn(faults))
+        else:
+            for fault in faults:
+                self._striker.schedule(fault, began_us)
+        self._sockets.run(began_us + self._case.for_ms * 1000)
+
+    def _rest(self) -> None:
+        if self._admin is not None:
+            self._admin.rest()
+        self._let_clients_rest(max(self._case.timeouts_ms), _SERVED_US_MAX)
+        self._go_on_until(_ALIKE_US_MAX, lambda: _are_alike(self._zxids()))
+        zxids = self._zxids()
+        if not _are_alike(zxids):
+            self._stage.findings.append(f"servers are not alike at the end: {zxids}")
+
+    def _judge(self) -> None:
+        history, outcome, servers = self._history, self._outcome, self.servers
+        outcome.struck = dict(self._striker.struck)
+        outcome.findings += self._stage.findings
+        outcome.late_us = self._sockets.late_us
+        outcome.calls = history.calls_count
+        outcome.answers = self._answers()
+        outcome.starts = sum(server.starts for server in servers.values())
+        outcome.epochs = len(self._ensemble.leaders()) if self._case.servers > 1 else outcome.starts
+        for server in servers.values():
+            for role in server.roles:
+                if role.epoch:  # Sessions' time began anew with each leader.
+                    history.led(max(history.calm_us, role.time_us))
+        if began_anew := sum(server.began_anew for server in servers.values()):
+            outcome.struck["BeganAnew"] = began_anew
+        self._read_disks()
+        outcome.dropped_zxid = self._shelf.dropped_zxid
+        outcome.is_judged = not self._shelf.has_gap
+        if not outcome.is_judged:
+            outcome.findings += self._shelf.findings
+            return
+        outcome.verdict, found = self._verdict(self._allowances())
+        outcome.findings += found
+        outcome.txns = len(history.txns)
+
+    def _allowances(self) -> Allowances:
+        slack_us = _SLACK * self._sockets.late_us
+        return Allowances(
+            tick_us=self._tick_us,
+            clock_error=0.02,
+            settle_us=self._case.calm_ms * 1000 + slack_us,
+            quiet_us=(SYNC_LIMIT + 3) * self._tick_us + slack_us,
+            behind_us=20_000_000 + slack_us,
+            serve_us=20_000_000 + slack_us,
+            answer_us=5_000_000 + slack_us,
+        )
+
+    # --- looking at the servers -------------------------------------------------------------------
+
+    def _is_led(self) -> bool:
+        return self._ensemble.leader() is not None
+
+    def _zxids(self) -> list[str | None]:
+        return [srvr_line(self.servers[voter].address, "Zxid", _ASK_S) for voter in self._ensemble.voters]
+
+    def _report(self) -> None:
+        if self._look is not None:
+            starts = sum(server.starts for server in self.servers.values())
+            struck = sum(self._striker.struck.values())
+            self._look(RunProgress(struck, starts, self._history.calls_count, self._sockets.now_us))
+        if self._reports % _TOLD_EVERY == 0:
+            self._tell_progress()
+        self._reports += 1
+        self._sockets.call_at(self._sockets.now_us + _PROGRESS_US, self._report)
+
+    def _tell_progress(self) -> None:
+        history = self._history
+        at_work = sum(actor.client.is_at_work for actor in self._workload.actors)
+        leader = self._ensemble.leader()
+        self._tell(
+            f"{self._sockets.now_us / 1e6:8.3f} s  {history.calls_count} requests, {at_work} of"
+            f" {len(self._workload.actors)} clients connected, zxid {history.shown_zxid:#x},"
+            f" leader {leader.server_id if leader is not None else 'none'}"
+        )
+
+
+def _are_alike(zxids: list[str | None]) -> bool:
+    return None not in zxids and len(set(zxids)) == 1

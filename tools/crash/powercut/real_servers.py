@@ -1,0 +1,227 @@
+"""Real servers: recordings of one alone under clients and of a learner, and one that is started on an image to `ask`.
+
+    python -m tools.crash.powercut.real_servers ROOT FILE ABOUT FLAGS [CONFIG]
+
+runs a server whose data lie in ROOT/data under a recorder, until it is told to stop, and saves the recording in FILE.
+ABOUT and FLAGS are JSON.
+
+A server alone marks what it told its clients, from the answers as they leave; a learner what it told its leader.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from random import Random
+from struct import Struct
+from typing import Any, Final
+
+import trio
+
+from tools.crash.powercut import loads, startup
+from tools.crash.powercut.events import Milestone, Recording
+from tools.crash.powercut.markers import witnessed
+from tools.crash.powercut.recorder import Recorder
+from tools.harness.real_runs.loads import ClientLoad
+from tools.harness.servers.ensemble import ServerNetwork, ServerProcess
+from zkstore import client
+from zkstore.configuration import config as configuration
+from zkstore.errors import ZkStoreError
+from zkstore.model import record as records
+from zkstore.model.tree import Tree
+from zkstore.net.peers.links import PeerLinks
+from zkstore.server import logs
+from zkstore.server.process import serve
+from zkstore.wire.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
+
+_ANSWER: Final = Struct(">iiqi")
+_ASKS_S_MAX: Final = 60.0
+_SETTINGS: Final = "tickTime=300\ninitLimit=60\nsyncLimit=20\nautopurge.snapRetainCount=3\n"
+_MANY: Final = 400
+_SOME: Final = 60
+
+
+class RecordingError(ZkStoreError):
+    """A real server did not come to serve, for whatever reason: perhaps it had no time."""
+
+
+# --- the server's process -------------------------------------------------------------------------
+
+
+def main(arguments: list[str]) -> None:
+    """Serve and record."""
+    root, file = Path(arguments[0]), Path(arguments[1])
+    about, flags = json.loads(arguments[2]), json.loads(arguments[3])
+    config, _ = configuration.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
+    logs.configure(sys.stderr, "info", {})
+    begun = _begun(root, about)
+    recorder = Recorder(root, about, None if about["is_member"] else _told)
+    if begun is not None:
+        recorder.mark("begin", begun)
+    original = PeerLinks.send
+    PeerLinks.send = _telling(recorder, original)  # type: ignore[method-assign]
+    try:
+        with witnessed(recorder):
+            trio.run(serve, config, lambda view: {}, lambda line: print(line, flush=True))
+    finally:
+        PeerLinks.send = original  # type: ignore[method-assign]
+        recorder.stop().save(file)
+
+
+def _begun(root: Path, about: Mapping[str, Any]) -> Any:
+    """What lies there already; None for a new directory."""
+    if not (root / startup.DATA / "format").exists():
+        return None
+    copy = root.with_name(f"{root.name}-copy")
+    shutil.copytree(root, copy)
+    try:
+        return loads.survey(copy, about)[1]
+    finally:
+        shutil.rmtree(copy)
+
+
+def _told(_: int, data: bytes) -> Milestone | None:
+    """The zxid of the last answer in what leaves by a socket. Events and greetings have no number of a request."""
+    told, at = 0, 0
+    while at + _ANSWER.size <= len(data):
+        length, xid, zxid, _code = _ANSWER.unpack_from(data, at)
+        if xid > 0 and length >= _ANSWER.size - 4:
+            told = max(told, zxid)
+        at += 4 + max(length, 0)
+    return Milestone("told", told) if told else None
+
+
+def _telling(recorder: Recorder, send: Callable[..., None]) -> Callable[..., None]:
+    def tell(self: PeerLinks, link: int, message: LinkMessage) -> None:
+        """The mark comes first: from then on somebody may know."""
+        if isinstance(message, Ack):
+            recorder.mark("told", message.zxid)
+        elif isinstance(message, EpochAck | NewLeaderAck):
+            recorder.mark("promised", message.epoch)
+        send(self, link, message)
+
+    return tell
+
+
+# --- what is done with it -------------------------------------------------------------------------
+
+
+def _recorded(root: Path, about: dict[str, Any], flags: dict[str, str], *config: str) -> ServerProcess:
+    arguments = [str(root), str(root.with_name("served")), json.dumps(about), json.dumps(flags), *config]
+    return ServerProcess(arguments, root.with_name("served.log"), program=__name__)
+
+
+def _port(server: ServerProcess) -> int:
+    """Raises RecordingError if the server does not come to serve."""
+    port = server.wait_for_port()
+    if port is None:
+        raise RecordingError(f"a server does not serve: {server.last_words()}")
+    return port
+
+
+def _alone(seed: int, root: Path) -> Iterator[Recording]:
+    """Clients write, checkpoints are taken, and history is purged."""
+    about = {"load": "server", "seed": seed, "is_member": False}
+    flags = {
+        "data_dir": str(root / startup.DATA),
+        "client_host": "127.0.0.1",
+        "client_port": "0",
+        "checkpoint_txns": "40",
+        "history_bytes_max": "60000",
+    }
+    with _recorded(root, about, flags) as server:
+        trio.run(_write, _port(server), Random(seed), _SOME, 4)
+        server.stop()
+    yield Recording.load(root.with_name("served"))
+
+
+def _member(seed: int, root: Path) -> Iterator[Recording]:
+    """A server comes to an ensemble that has dropped the beginning of history, and later once more: the whole tree is
+    sent to it first, and then segments."""
+    about = {"load": "learner", "seed": seed, "is_member": True}
+    random = Random(seed)
+    others = root.with_name("others")
+    shutil.rmtree(others, ignore_errors=True)
+    others.mkdir(parents=True)
+    network = ServerNetwork((1, 2, 3))
+    lines = "".join(f"{network.line(one)};127.0.0.1:{ports.client}\n" for one, ports in network.ports.items())
+
+    def config(number: int, data: Path) -> str:
+        """Write a server's zoo.cfg and myid; the path of the first."""
+        path = others / f"{number}.cfg"
+        path.write_text(f"{_SETTINGS}snapCount=50\nzkstore.historyBytesMax=40000\ndataDir={data}\n{lines}")
+        data.mkdir(parents=True, exist_ok=True)
+        (data / "myid").write_text(f"{number}\n")
+        return str(path)
+
+    first, second = (ServerProcess(["serve", config(n, others / str(n))], others / f"{n}.log") for n in (1, 2))
+    with first, second:
+        port = _port(first)
+        trio.run(_write, port, random, _MANY, 8)
+        for _ in range(2):
+            with _recorded(root, about, {}, config(3, root / startup.DATA)) as third:
+                _port(third)
+                trio.run(_write, port, random, _SOME, 4)
+                third.stop()
+            yield Recording.load(root.with_name("served"))
+            trio.run(_write, port, random, _SOME // 4, 2)
+    shutil.rmtree(others)
+
+
+async def _write(port: int, random: Random, times: int, clients: int) -> None:
+    async with trio.open_nursery() as tasks:
+        await ClientLoad([("127.0.0.1", port)], values=times).start(tasks, random, values=clients)
+
+
+LOADS: Final[dict[str, Callable[[int, Path], Iterator[Recording]]]] = {"server": _alone, "learner": _member}
+
+
+def record(name: str, seed: int, root: Path) -> Iterator[Recording]:
+    """One of `LOADS` on a new directory; one after the other. Raises RecordingError."""
+    shutil.rmtree(root, ignore_errors=True)
+    root.mkdir(parents=True)
+    yield from LOADS[name](seed, root)
+
+
+# --- a real server on an image --------------------------------------------------------------------
+
+
+def ask(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
+    """What is wrong with the server's answers; None if nothing is. `root` is an image that was laid out; it is used."""
+    arguments = ["serve", "--data-dir", str(root / startup.DATA), "--host", "127.0.0.1", "--client-port", "0"]
+    if about.get("has_own_log_directory"):
+        arguments += ["--data-log-dir", str(root / startup.LOG)]
+    with tempfile.NamedTemporaryFile() as log, ServerProcess(arguments, Path(log.name)) as server:
+        port = server.wait_for_port()
+        if port is None:
+            return f"the server did not come to serve: {server.last_words()}"
+        return trio.run(_compare, port, expected)
+
+
+async def _compare(port: int, expected: Tree) -> str | None:
+    try:
+        with trio.fail_after(_ASKS_S_MAX):
+            async with client.connect(f"127.0.0.1:{port}") as asking:
+                return await _differs(asking, expected)
+    except (ZkStoreError, trio.TooSlowError) as error:
+        return f"a client is not answered: {error!r}"
+
+
+async def _differs(asking: client.Client, expected: Tree) -> str | None:
+    for path, record in expected.records.items():
+        if path.startswith(b"/zookeeper") or path == b"/":
+            continue
+        data, stat = await asking.get(path.decode())
+        if (data or b"") != (records.data_of(record) or b"") or stat.mzxid != expected.stat(path).mzxid:
+            return f"{path.decode()} is not as it was written"
+    names = {f"/{name}" for name in await asking.children("/")}
+    written = {path.decode() for path in expected.records if path.count(b"/") == 1 and path != b"/"}
+    return None if names == written else f"these are too many or missing: {sorted(names ^ written)[:3]}"
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

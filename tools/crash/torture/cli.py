@@ -1,0 +1,128 @@
+"""Tortures the recipes: worker processes under asyncio, trio and threads use them on real servers, through faults.
+
+    python tools/torture.py --turns 10000
+    python tools/torture.py --apache --servers 1 --recipes lock,election --faults pause,kill
+    python tools/torture.py --kazoo
+
+With --kazoo the workers use kazoo's lock, and violations are to be expected. A seed names the faults and their order.
+The machine decides how long everything takes, so a seed is no replay. If something is wrong, the journal and the
+servers' data and logs are kept, and the report says where.
+
+To cut a server off from the others, it needs the right to make network namespaces; root normally has it.
+
+Ends with 0 if nothing was wrong, with 1 if something was, with 2 if it cannot be run so.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from tools.crash.torture.fault_injection import FAULTS
+from tools.crash.torture.registry import RECIPES
+from tools.crash.torture.run import TortureCase, TortureOutcome, run
+from tools.crash.torture.worker import KAZOO, STYLES
+from tools.harness.command_line import clean_up_on_sigterm, in_new_directory
+from tools.harness.real_runs.faults import kinds_in
+from tools.harness.servers import apache_ensemble, under_test
+from tools.harness.servers.under_test import ContestantError
+
+_SHOWN_MAX: Final = 3
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run one case and print its report; 1 if a promise was broken, 2 if it cannot be run so."""
+    options = _parser().parse_args(arguments)
+    clean_up_on_sigterm()
+    began_s = time.monotonic()
+    try:
+        play = partial(run, _case(options), tell=partial(print, file=sys.stderr, flush=True))
+        outcome, home = in_new_directory("torture", options.output, play)
+    except ContestantError as error:
+        print(f"torture: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
+        return 2
+    print(*_report(outcome), f"took {time.monotonic() - began_s:.0f} s", sep="\n")
+    if outcome.violations:
+        print(f"the journal, data and logs are kept in {home}")
+    return 1 if outcome.violations else 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        description="Use the client's recipes on real servers through faults, and check what they promise.",
+        epilog="example: python tools/torture.py --turns 10000",
+    )
+    add = parser.add_argument
+    add("--turns", type=_positive, default=1000, metavar="N", help="end when so many are completed (default 1000)")
+    add("--minutes", type=float, default=60, metavar="M", help="or after so long (default 60)")
+    add("--seed", type=int, default=0, metavar="S", help="chooses the faults (default 0)")
+    add("--servers", type=int, choices=(1, 3), default=3, help="how many (default 3)")
+    add("--apache", action="store_true", help="use Apache's servers")
+    apache_ensemble.add_version_command(parser)
+    add("--kazoo", action="store_true", help="use kazoo's lock, and no other recipe")
+    for flag, names in (("--recipes", RECIPES), ("--faults", FAULTS), ("--styles", STYLES)):
+        add(flag, type=_some_of(names), default=tuple(names), metavar="A,...", help=f"{', '.join(names)} (default all)")
+    add("--workers", type=_positive, default=6, metavar="N", help="processes (default 6)")
+    add("--copies", type=_positive, default=2, metavar="N", help="of each recipe at once (default 2)")
+    add("--turns-a-round", type=_positive, default=200, metavar="N", help="between rounds of faults (default 200)")
+    add("--timeout-ms", type=_positive, default=1500, metavar="MS", help="of sessions (default 1500)")
+    add("--output", type=Path, metavar="DIR", help="where the run's files lie (default: a temporary directory)")
+    return parser
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number above 0")
+    return int(text)
+
+
+def _some_of(names: Collection[str]) -> Callable[[str], tuple[str, ...]]:
+    def parse(text: str) -> tuple[str, ...]:
+        chosen = tuple(dict.fromkeys(kinds_in(text)))
+        if not chosen or not set(chosen) <= set(names):
+            raise argparse.ArgumentTypeError(f"got {text!r}; choose from {', '.join(names)}")
+        return chosen
+
+    return parse
+
+
+def _case(options: argparse.Namespace) -> TortureCase:
+    is_apache = options.apache or options.version_command
+    program = apache_ensemble.contestant(options.version_command) if is_apache else under_test.zkstore()
+    if program is None:
+        raise ContestantError("Apache ZooKeeper is not installed; Debian's package zookeeper has it")
+    return TortureCase(
+        program,
+        seed=options.seed,
+        servers=options.servers,
+        workers=options.workers,
+        styles=(KAZOO,) if options.kazoo else options.styles,
+        recipes=("lock",) if options.kazoo else options.recipes,
+        copies=options.copies,
+        faults=options.faults,
+        turns=options.turns,
+        turns_a_round=options.turns_a_round,
+        for_s=60 * options.minutes,
+        timeout_ms=options.timeout_ms,
+    )
+
+
+def _report(outcome: TortureOutcome) -> Iterator[str]:
+    def listed(counts: Mapping[str, int]) -> str:
+        return ", ".join(f"{name} {count}" for name, count in sorted(counts.items())) or "none"
+
+    yield from (f"{name}: {count}" for name, count in outcome.figures.items())
+    yield f"faults, {outcome.struck.total()} in all: {listed(outcome.struck)}"
+    if outcome.left_out:
+        yield f"left out, since they need three servers in network namespaces: {', '.join(outcome.left_out)}"
+    yield f"turns that ended with an error: {listed(outcome.failures)}"
+    kinds = Counter(violation.kind for violation in outcome.violations)
+    yield f"violations: {listed(kinds)}"
+    for kind in kinds:
+        yield from [f"WRONG {kind}: {text}" for found, text in outcome.violations if found == kind][:_SHOWN_MAX]

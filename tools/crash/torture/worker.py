@@ -1,0 +1,127 @@
+"""A worker: a process with one client, and an actor at each of its places.
+
+    python -m tools.crash.torture.worker ORDERS
+
+ORDERS is a `WorkerOrders` as a JSON list. The process runs until it is killed.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import sys
+import threading
+import traceback
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from random import Random
+from typing import Any, Final, NamedTuple
+
+import anyio
+
+import zkstore.client
+from tools.crash.torture.actor import RecipeActor
+from tools.crash.torture.evidence import NoteFile
+from tools.crash.torture.registry import recipe_at
+from tools.harness.servers import clock
+from zkstore.errors import ClientError
+
+KAZOO: Final = "kazoo"
+THREADS: Final = "threads"
+STYLES: Final = ("asyncio", "trio", THREADS)
+
+_CONNECT_MS: Final = 600_000
+_AFTER_FAILURE_S: Final = 0.02
+
+
+class WorkerOrders(NamedTuple):
+    """What a worker is to do. `style` is one of STYLES, or KAZOO. `seats` has its seat at each of its places."""
+
+    number: int
+    style: str
+    servers: str
+    timeout_ms: int
+    seats: dict[str, int]
+    home: str
+    seed: int
+
+
+def clock_file(home: Path, worker: int) -> Path:
+    """The file that says how far a worker's wall clock is off."""
+    return home / f"worker-{worker}.clock"
+
+
+async def _act(actor: RecipeActor) -> None:
+    recipe = recipe_at(actor.place)
+    for number in count():
+        if actor.is_ending:
+            break
+        actor.name = f"{actor.worker}.{os.getpid()}.{number}"
+        try:
+            if await recipe.turn(actor):
+                actor.note("completed")
+            continue
+        except ClientError as error:
+            actor.note("failed", error=type(error).__name__, text=str(error))
+        except Exception:  # noqa: BLE001
+            actor.note("crashed", traceback=traceback.format_exc())
+        await actor.sleep(_AFTER_FAILURE_S)
+    actor.note("rested")
+
+
+def _actors(orders: WorkerOrders, client: Any) -> list[RecipeActor]:
+    home = Path(orders.home)
+    journal, is_thread = NoteFile(home / "journal"), orders.style in (THREADS, KAZOO)
+    return [
+        RecipeActor(
+            client, place, seat, orders.number, is_thread, Random(f"{orders.seed} {place} {seat}"), journal, home
+        )
+        for place, seat in orders.seats.items()
+    ]
+
+
+async def _in_tasks(orders: WorkerOrders) -> None:
+    connecting = zkstore.client.connect(
+        orders.servers, timeout_ms=orders.timeout_ms, connect_timeout_ms=_CONNECT_MS, renew_session=True
+    )
+    async with connecting as client, anyio.create_task_group() as tasks:
+        for actor in _actors(orders, client):
+            tasks.start_soon(_act, actor)
+        await anyio.sleep_forever()
+
+
+def _in_threads(orders: WorkerOrders) -> None:
+    def drive(actor: RecipeActor) -> None:
+        with suppress(StopIteration):
+            _act(actor).send(None)
+            raise AssertionError(f"the recipe at {actor.place} awaited something that a thread cannot wait for")
+
+    connecting: Any
+    if orders.style == KAZOO:
+        from tools.crash.torture.kazoo_lock import KazooLocks
+
+        connecting = KazooLocks(orders.servers, orders.timeout_ms)
+    else:
+        connecting = zkstore.client.connect_blocking(
+            orders.servers, timeout_ms=orders.timeout_ms, connect_timeout_ms=_CONNECT_MS
+        )
+    with connecting as client:
+        for actor in _actors(orders, client):
+            threading.Thread(target=drive, args=(actor,), daemon=True).start()
+        threading.Event().wait()
+
+
+def main(orders: WorkerOrders) -> None:
+    """Work until the process is killed."""
+    clock.wear(clock_file(Path(orders.home), orders.number))
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
+    if orders.style in (THREADS, KAZOO):
+        _in_threads(orders)
+    else:
+        anyio.run(_in_tasks, orders, backend=orders.style)
+
+
+if __name__ == "__main__":
+    main(WorkerOrders(*json.loads(sys.argv[1])))

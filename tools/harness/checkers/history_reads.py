@@ -1,0 +1,176 @@
+"""A second statement of what a server may show of the past. It judges every answer to a request for history.
+
+The tree of today is that of the answer's zxid, the tree of then any before it. A client sees a past znode if it may
+read it then and today, while it lives; the rest is the super user's. Nothing of `history_reads.asker` is used here.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgpack
+
+from tools.harness.checkers import reconfig as members_
+from tools.harness.checkers.expected_replies import NO_AUTH, NO_NODE
+from tools.harness.checkers.history import Call, RunHistory
+from tools.harness.checkers.tree_states import States, TreeState
+from zkstore.model import acl as acls
+from zkstore.model import record as records
+from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.paths import ROOT, is_at_or_below, join, parent_of
+from zkstore.model.tree import Tree
+from zkstore.model.watches import EventType
+from zkstore.past.walk import EVENT_TYPES, touched
+from zkstore.wire.history import HistoryRequest, Kind
+
+_NOBODY_ASKS: Final = (Kind.FACTS, Kind.RESOLVE)
+
+
+class PastJudge:
+    """Judges answers in the order of their zxids."""
+
+    def __init__(self, history: RunHistory) -> None:
+        self._txns = history.txns
+        self._states = States(history.base)
+        for zxid, txn in history.txns:
+            self._states.learn(zxid, txn)
+
+    def problem(self, call: Call, today: Tree) -> str | None:
+        """What is wrong with an answer that was given when the tree was `today`; None if nothing is."""
+        request = call.request
+        assert isinstance(request, HistoryRequest) and request.kind not in _NOBODY_ASKS, f"nobody asks {call!r}"
+        return _Judgement(self._states, self._txns, request, call.channel.identities, today).problem(call)
+
+
+class _Judgement:
+    """One request."""
+
+    def __init__(
+        self,
+        states: States,
+        txns: list[tuple[int, Any]],
+        request: HistoryRequest,
+        identities: tuple[Identity, ...],
+        today: Tree,
+    ) -> None:
+        self._states = states
+        self._txns = txns
+        self._request = request
+        self._path = request.path or ROOT
+        self._identities = identities
+        self._is_super = members_.IDENTITY in identities
+        self._today = today
+
+    def problem(self, call: Call) -> str | None:
+        """See `PastJudge`."""
+        code = self._code()
+        if call.code != code:
+            return f"the code is {call.code}, expected is {code}"
+        found = msgpack.unpackb(call.body, use_list=False, strict_map_key=False)
+        if code:
+            told = self._path if self._request.kind not in (Kind.SLICE, Kind.SEGMENTS) else ROOT
+            return None if found == told.decode() else f"the refusal names {found!r}"
+        if self._request.kind == Kind.GET:
+            return None if found == self._image() else f"{found[:200]!r} is not what was there"
+        if self._request.kind == Kind.CHILDREN:
+            return self._of_children(found)
+        if self._request.kind == Kind.SLICE:
+            return self._of_slice(found)
+        return self._of_events(found) if self._request.kind == Kind.EVENTS else None
+
+    def _code(self) -> int:
+        kind = self._request.kind
+        if kind == Kind.SEGMENTS:
+            return 0 if self._is_super else NO_AUTH
+        if kind == Kind.EVENTS:
+            record = self._today.records.get(self._path)
+            return 0 if self._is_super or record is None or self._may(acls.READ, record) else NO_AUTH
+        if kind == Kind.SLICE:
+            return 0 if all(self._is_free(path, record) for path, record in self._then().znodes()) else NO_AUTH
+        return self._code_of(self._path, self._request.zxid)
+
+    def _then(self) -> TreeState:
+        return self._states.at(self._request.zxid)
+
+    def _may(self, permission: int, record: bytes) -> bool:
+        return acls.allows(_acl_of(record), permission, self._identities)
+
+    def _code_of(self, path: bytes, zxid: int) -> int:
+        """What must be answered to somebody who names a znode of then."""
+        then, now = self._states.get(path, zxid), self._today.records.get(path)
+        if self._is_super:
+            return NO_NODE if then is None else 0
+        if now is not None and not self._may(acls.READ, now):
+            return NO_AUTH
+        if now is None or then is None or _life(then) != _life(now):
+            return NO_NODE
+        return 0 if self._may(acls.READ, then) else NO_AUTH
+
+    def _is_free(self, path: bytes, then: bytes) -> bool:
+        """Whether a copy of the tree may hold this znode with its ACL."""
+        if self._is_super:
+            return True
+        if self._code_of(path, self._request.zxid):
+            return False
+        has_digest = any(entry.scheme == "digest" for entry in _acl_of(then))
+        return not has_digest or (self._may(acls.ADMIN, then) and self._may(acls.ADMIN, self._today.records[path]))
+
+    def _image(self) -> bytes:
+        record = self._then().get(self._path) or b""
+        return record[: records.image_end(record)]
+
+    def _of_children(self, found: Any) -> str | None:
+        image, names, has_more = found
+        expected = []
+        for name, record in self._then().children(self._path, self._request.after):
+            now = self._today.records.get(join(self._path, name))
+            if self._is_super or (now is not None and _life(now) == _life(record)):
+                expected.append(name)
+        if image != self._image():
+            return "the image is not what was there"
+        is_right = list(names) == expected[: len(names)] and has_more == (len(names) < len(expected))
+        return None if is_right else f"the names are {names}, more follow: {has_more}; expected are {expected}"
+
+    def _of_slice(self, found: Any) -> str | None:
+        expected = list(self._then().znodes(after=self._request.after))
+        rows = [(path, record) for path, record in found["rows"]]
+        if rows != expected[: len(rows)] or found["is_last"] != (len(rows) == len(expected)):
+            return f"{len(rows)} znodes, last: {found['is_last']}; expected are {len(expected)}, and as they were"
+        sessions = found.get("sessions", {})
+        if not self._is_super and any(password for _, password in sessions.values()):
+            return "there are passwords in it"
+        is_known = self._is_super or sessions.keys() <= self._today.sessions.keys()
+        return None if is_known else "there are sessions in it that are gone today"
+
+    def _of_events(self, found: Any) -> str | None:
+        events, looked_to, _ = found
+        expected = []
+        for zxid, txn in self._txns:
+            if self._request.zxid < zxid <= looked_to:
+                told = [(kind, path) for part, path in touched(txn, b"/") if (kind := EVENT_TYPES.get(type(part)))]
+                for index, (event_type, path) in enumerate(told):
+                    is_over = (EventType.NODE_CREATED, path) in told[index + 1 :]
+                    if is_at_or_below(path, self._path) and (
+                        self._is_super or (not is_over and self._hears(zxid, path))
+                    ):
+                        expected.append((zxid, txn.time_ms, int(event_type), path))
+        if list(events) == expected:
+            return None
+        odd = sorted(set(events) ^ set(expected))
+        return f"events that are told and should not be, or should be and are not: {odd[:5]} of {len(odd)}"
+
+    def _hears(self, zxid: int, path: bytes) -> bool:
+        while self._code_of(path, zxid) == 0:
+            if path in (self._path, ROOT):
+                return True
+            path = parent_of(path)
+        return False
+
+
+def _acl_of(record: bytes) -> tuple[Acl, ...]:
+    extras = records.extras_of(record)
+    return OPEN_ACL if extras is None else extras.acl
+
+
+def _life(record: bytes) -> int:
+    return records.stat_of(record).czxid

@@ -1,0 +1,203 @@
+"""A make-believe Apache ensemble: what its leader makes of the requests that reach it, and how its leaders change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.server import Server, copied
+from zkstore.apache import txns
+from zkstore.apache.tree import RawStat, split
+from zkstore.errors import (
+    BadArgumentsError,
+    BadVersionError,
+    MarshallingError,
+    NoAuthError,
+    NoChildrenForEphemeralsError,
+    NodeExistsError,
+    NoNodeError,
+    NotEmptyError,
+    RequestError,
+    SessionExpiredError,
+    SessionMovedError,
+)
+from zkstore.model import acl as acls
+from zkstore.model.acl import Identity
+from zkstore.wire.jute import Reader
+from zkstore.wire.multi import MultiRequest, OpRequest
+from zkstore.wire.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
+from zkstore.wire.records import (
+    CheckVersionRequest,
+    CreateRequest,
+    CreateTtlRequest,
+    DeleteRequest,
+    SetAclRequest,
+    SetDataRequest,
+)
+
+MEMBERS: Final = b"\n".join(
+    [*(b"server.%d=127.0.0.%d:1:2:participant" % (number, number) for number in (1, 2, 3)), b"version=0"]
+)
+
+Request = OpRequest | SetAclRequest
+
+_RECORDS: Final[dict[int, Callable[[Reader], Request]]] = {
+    Opcode.CREATE: CreateRequest.decode,
+    Opcode.CREATE2: CreateRequest.decode,
+    Opcode.CREATE_CONTAINER: CreateRequest.decode,
+    Opcode.CREATE_TTL: CreateTtlRequest.decode,
+    Opcode.DELETE: DeleteRequest.decode,
+    Opcode.SET_DATA: SetDataRequest.decode,
+    Opcode.SET_ACL: SetAclRequest.decode,
+}
+_SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL)
+
+
+class Asking(NamedTuple):
+    """Who asks: a session, and all that its client has proved to be."""
+
+    session_id: int
+    identities: tuple[Identity, ...]
+
+
+class Ensemble(Server):
+    """What the servers have agreed on, and who leads in `epoch`.
+
+    Attributes:
+        owners: the connection by which each session's client was last heard, as far as this leader knows.
+        members: who belongs to it, by the leader's own files.
+        learners: the numbers by which others have called its leaders.
+    """
+
+    def __init__(self, seed: int = 0, *, lists_ephemerals: bool = True) -> None:
+        super().__init__(seed, lists_ephemerals=lists_ephemerals)
+        self.epoch = 1
+        self.members = MEMBERS
+        self.learners: list[int] = []
+        self.owners: dict[int, object] = {}
+        key = self.trees[0].acl_key(acls.READ_ACL)
+        config = written.buffer(MEMBERS) + written.i64(key) + written.stat()
+        self.trees[0].load(b"/zookeeper/config", config)
+
+    def elect(self, lost: int = 0) -> None:
+        """Another server leads; the last `lost` txns had reached no quorum, and it never heard of them."""
+        if lost:
+            del self.bodies[-lost:], self.trees[-lost:]
+        self.epoch += 1
+        self.owners = {}
+
+    def expire(self, session_id: int) -> None:
+        """Nothing was heard of the session for too long."""
+        self.append(written.CLOSE_SESSION, self.closing(session_id), session_id, cxid=0)
+
+    def ask(
+        self,
+        connection: object,
+        session_id: int,
+        cxid: int,
+        opcode: int,
+        body: bytes,
+        identities: tuple[tuple[str, str], ...] | None,
+    ) -> None:
+        """A request that came by `connection` becomes a txn, if only one that says why it failed."""
+        try:
+            if opcode == Opcode.CREATE_SESSION:
+                kind, record = written.CREATE_SESSION, body
+                self.owners[session_id] = connection
+            else:
+                if session_id not in self.trees[-1].sessions:
+                    raise SessionExpiredError
+                if self.owners.setdefault(session_id, connection) is not connection:
+                    raise SessionMovedError
+                if opcode == Opcode.CLOSE_SESSION:
+                    kind, record = written.CLOSE_SESSION, self.closing(session_id)
+                elif identities is None:
+                    raise MarshallingError
+                else:
+                    asking = Asking(session_id, tuple(Identity(*each) for each in identities))
+                    kind, record = self._write(asking, opcode, Reader(body))
+        except RequestError as error:
+            kind, record = written.ERROR, written.i32(error.code)
+        self.append(kind, record, session_id, cxid)
+
+    def _write(self, asking: Asking, opcode: int, reader: Reader) -> tuple[int, bytes]:
+        if opcode != Opcode.MULTI:
+            return self._part(asking, opcode, _RECORDS[opcode](reader))
+        parts: list[tuple[int, bytes]] = []
+        has_failed = False
+        self.trees.append(copied(self.trees[-1]))  # each part sees what those before it have done
+        for op in MultiRequest.decode(reader).ops:
+            if has_failed:
+                parts.append((written.ERROR, written.i32(-2)))
+                continue
+            try:
+                part = self._part(asking, op.opcode, op.request)
+            except RequestError as error:
+                part, has_failed = (written.ERROR, written.i32(error.code)), True
+            else:
+                bare = written.body(self.zxid + 1, *part, session_id=asking.session_id)
+                txns.apply(self.trees[-1], txns.header_of(bare), bare)
+            parts.append(part)
+        self.trees.pop()
+        return written.MULTI, written.multi(*parts)
+
+    def _part(self, asking: Asking, opcode: int, request: Request) -> tuple[int, bytes]:
+        """The txn for one operation. Raises RequestError."""
+        path = (request.path or b"").decode()
+        if isinstance(request, CreateRequest | CreateTtlRequest):
+            return self._created(asking, opcode, request, path)
+        stat = self._stat_of(path)
+        if isinstance(request, CheckVersionRequest):
+            _demand(request.version, stat.version)
+            return written.CHECK, written.check(path, request.version)
+        if isinstance(request, DeleteRequest):
+            if path == "/":
+                raise BadArgumentsError
+            self._allow(acls.DELETE, asking, path.rpartition("/")[0])
+            _demand(request.version, stat.version)
+            if any(other.startswith(path.encode() + b"/") for other in self.trees[-1].nodes):
+                raise NotEmptyError
+            return written.DELETE, written.delete(path)
+        if isinstance(request, SetDataRequest):
+            self._allow(acls.WRITE, asking, path)
+            _demand(request.version, stat.version)
+            return written.SET_DATA, written.set_data(path, request.data, stat.version + 1)
+        assert isinstance(request, SetAclRequest)
+        self._allow(acls.ADMIN, asking, path)
+        _demand(request.version, stat.aversion)
+        return written.SET_ACL, written.set_acl(path, acls.fix_up(request.acl, asking.identities), stat.aversion + 1)
+
+    def _created(
+        self, asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest, path: str
+    ) -> tuple[int, bytes]:
+        parent = path.rpartition("/")[0]
+        above = self._stat_of(parent)
+        self._allow(acls.CREATE, asking, parent)
+        if request.flags in _SEQUENTIAL:
+            path += f"{above.created:010d}"
+        if path.encode() in self.trees[-1].nodes:
+            raise NodeExistsError
+        if above.owner in self.trees[-1].sessions:
+            raise NoChildrenForEphemeralsError
+        common = path, request.data, acls.fix_up(request.acl, asking.identities), above.created + 1
+        if isinstance(request, CreateTtlRequest):
+            return written.CREATE_TTL, written.create_ttl(*common, request.ttl_ms)
+        if request.flags == CreateMode.CONTAINER:
+            return written.CREATE_CONTAINER, written.create_container(*common)
+        return opcode, written.create(*common, ephemeral=request.flags in EPHEMERAL_MODES)
+
+    def _stat_of(self, path: str) -> RawStat:
+        raw = self.trees[-1].nodes.get(path.rstrip("/").encode())
+        if raw is None:
+            raise NoNodeError
+        return split(raw)[1]
+
+    def _allow(self, perm: int, asking: Asking, path: str) -> None:
+        if not acls.allows(self.trees[-1].acls[self._stat_of(path).acl_key], perm, asking.identities):
+            raise NoAuthError
+
+
+def _demand(asked: int, version: int) -> None:
+    if asked not in (-1, version):
+        raise BadVersionError

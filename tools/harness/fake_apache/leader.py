@@ -1,0 +1,193 @@
+"""A make-believe leader of Apache's, as one observer, or follower without a vote, hears it on the quorum port."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from struct import Struct
+from typing import Final
+
+from tools.harness.fake_apache import written
+from tools.harness.fake_apache.ensemble import Ensemble
+from zkstore.apache import packets, txns
+from zkstore.apache.packets import Packet, PacketStream
+from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.wire.opcodes import Opcode
+
+_REQUEST: Final = Struct(">qii")
+_SESSION: Final = Struct(">qi")
+
+
+class Leader:
+    """One connection with the leader that the ensemble has now. An observer that breaks the protocol fails the test.
+
+    The ensemble may go on at any time: `say` tells of its new txns.
+
+    Attributes:
+        heard: (session, timeout in ms) for each session that the observer has named in answers to `ping`.
+        answer: the kind of packet by which the observer was brought in step.
+        is_stopped: of what is proposed nothing is committed, for there is no quorum.
+    """
+
+    def __init__(
+        self,
+        ensemble: Ensemble,
+        *,
+        kept: int = 500,
+        reads_log: bool = True,
+        meanwhile: Callable[[], None] = lambda: None,
+        serves: bool = True,
+    ) -> None:
+        """It has the newest `kept` txns in memory, and sends older ones only if it `reads_log`. `meanwhile` is called
+        while it brings the observer in step, for what others write then. Unless it `serves`, it has no quorum yet, and
+        what it has sent may be lost."""
+        self.serves = serves
+        self.heard: list[tuple[int, int]] = []
+        self.answer = 0
+        self.is_stopped = False
+        self._ensemble = ensemble
+        self._epoch = ensemble.epoch
+        self._kept = kept
+        self._reads_log = reads_log
+        self._meanwhile = meanwhile
+        self._received = PacketStream(1 << 20)
+        self._outgoing: list[bytes] = []
+        self._told = 0  # txns, counted from the first of all
+        self._hear = self._begin
+        self._has_acknowledged = self._is_up_to_date = False
+        self._pings: list[int] = []
+        self._follower = False
+        self._unconfirmed: list[int] = []
+        self._uncommitted: list[int] = []
+
+    def hear(self, data: bytes) -> None:
+        """What the observer sends."""
+        self._received.feed(data)
+        while (packet := self._received.take()) is not None:
+            self._hear(packet)
+
+    def say(self) -> bytes:
+        """What the observer is to be told; b"" for nothing more, and for ever once another server leads."""
+        if self._ensemble.epoch != self._epoch:
+            return b""
+        if self._has_acknowledged and self.serves and not self._is_up_to_date:
+            self._is_up_to_date = True
+            self._say(packets.UP_TO_DATE, -1)
+        if self.answer:
+            self._inform()
+            if not self.is_stopped:
+                self.commit()
+        said, self._outgoing = b"".join(self._outgoing), []
+        return said
+
+    def ping(self) -> None:
+        """Half a tick has passed."""
+        if self.answer:
+            self._say(packets.PING, self._ensemble.zxid)
+            if self._is_up_to_date or self.answer != packets.SNAP:  # who waits for a whole tree answers nobody
+                self._pings.append(self._ensemble.zxid)
+
+    def _say(self, kind: int, zxid: int, data: bytes | None = None) -> None:
+        self._outgoing.append(Packet(kind, zxid, data).encode())
+
+    def _inform(self) -> None:
+        for body in self._ensemble.bodies[self._told :]:
+            zxid = txns.header_of(body).zxid
+            self._say(packets.PROPOSAL if self._follower else packets.INFORM, zxid, body)
+            if self._follower:
+                self._unconfirmed.append(zxid)
+                self._uncommitted.append(zxid)
+        self._told = len(self._ensemble.bodies)
+
+    def commit(self) -> None:
+        """A quorum has all that a follower was sent."""
+        for zxid in self._uncommitted:
+            self._say(packets.COMMIT, zxid)
+        self._uncommitted.clear()
+
+    # --- joining ----------------------------------------------------------------------------------
+
+    def _begin(self, packet: Packet) -> None:
+        assert packet.kind in (packets.OBSERVER_INFO, packets.FOLLOWER_INFO)
+        assert packet.data is not None and len(packet.data) == 20
+        self._ensemble.learners.append(int.from_bytes(packet.data[:8]))
+        self._follower = packet.kind == packets.FOLLOWER_INFO
+        self._say(packets.LEADER_INFO, self._epoch << 32, written.i32(packets.PROTOCOL_VERSION))
+        self._hear = self._synchronise
+
+    def _synchronise(self, packet: Packet) -> None:
+        assert packet.kind == packets.ACK_EPOCH and packet.data == written.i32(packets.NO_EPOCH)
+        began, last = len(self._ensemble.bodies), self._ensemble.zxid
+        self.answer, zxid, self._told = self._choose(packet.zxid)
+        self._say(self.answer, zxid)
+        self._meanwhile()
+        if self.answer == packets.SNAP:
+            snapshot = self._ensemble.snapshot(began, len(self._ensemble.bodies), digest=False)
+            self._outgoing.append(written.stream(snapshot))
+            self._told = max(began - 1, 0)  # the last txn before it may follow all the same
+        assert self.answer != packets.SNAP or zxid == last
+        for body in self._ensemble.bodies[self._told :]:
+            txn_zxid = txns.header_of(body).zxid
+            self._say(packets.PROPOSAL, txn_zxid, body)
+            self._say(packets.COMMIT, txn_zxid)
+        self._told = len(self._ensemble.bodies)
+        self._say(packets.NEW_LEADER, self._epoch << 32, self._ensemble.members)
+        self._hear = self._acknowledged
+
+    def _choose(self, position: int) -> tuple[int, int, int]:
+        """How an observer at that zxid comes in step: kind and zxid of the answer, and how many txns it then has."""
+        zxids = [txns.header_of(body).zxid for body in self._ensemble.bodies]
+        last, count = self._ensemble.zxid, len(zxids)
+        kept = zxids[-self._kept :] or [last]
+        is_fresh = not counter_of(position)
+        if position == last:
+            return packets.DIFF, last, count
+        if position > kept[-1] and not is_fresh:
+            return packets.TRUNC, kept[-1], count
+        if position < kept[0] and not (self._reads_log and zxids and zxids[0] <= position):
+            return packets.SNAP, last, count
+        if position > kept[-1]:
+            return packets.SNAP, last, count
+        place = next(place for place, zxid in enumerate(zxids) if zxid >= position)
+        if zxids[place] == position:
+            return packets.DIFF, kept[-1], place + 1
+        if is_fresh:
+            return packets.DIFF, kept[-1], place
+        if epoch_of(zxids[place]) != epoch_of(position):
+            return packets.SNAP, last, count
+        return packets.TRUNC, zxids[place - 1], place
+
+    def _acknowledged(self, packet: Packet) -> None:
+        """Nothing else may come before this, not even the answer to a ping."""
+        assert packet == Packet(packets.ACK, self._epoch << 32)
+        self._has_acknowledged = True
+        self._hear = self._in_step
+
+    # --- in step ----------------------------------------------------------------------------------
+
+    def _in_step(self, packet: Packet) -> None:
+        if packet.kind == packets.ACK and packet.zxid != self._epoch << 32:
+            assert packet.zxid == self._unconfirmed.pop(0), "each txn is confirmed once, in order"
+        elif packet.kind == packets.ACK:
+            pass
+        elif packet.kind == packets.PING:
+            assert packet.data is not None and packet.zxid == self._pings.pop(0)
+            self.heard += _SESSION.iter_unpack(packet.data)
+        elif packet.kind == packets.REVALIDATE:
+            self._revalidate(packet.data or b"")
+        else:
+            assert packet.kind == packets.REQUEST and packet.zxid == -1 and packet.data is not None
+            session_id, cxid, opcode = _REQUEST.unpack_from(packet.data)
+            if opcode == Opcode.SYNC:
+                self._inform()
+                self._say(packets.SYNC, 0)
+            else:
+                body = packet.data[_REQUEST.size :]
+                self._ensemble.ask(self, session_id, cxid, opcode, body, packet.identities)
+
+    def _revalidate(self, data: bytes) -> None:
+        session_id, _ = _SESSION.unpack(data)
+        is_valid = session_id in self._ensemble.trees[-1].sessions
+        if is_valid:
+            self._ensemble.owners[session_id] = self
+        self._inform()
+        self._say(packets.REVALIDATE, -1, written.i64(session_id) + bytes([is_valid]))

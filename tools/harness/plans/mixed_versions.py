@@ -1,0 +1,106 @@
+"""Plans for servers of two releases: an ensemble is upgraded server by server, goes back, or is mixed by mistake."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from tools.harness.plans.case import Case
+from tools.harness.plans.faults import LEADER, Fault, Replace, Roll
+
+LAST_NUMBER: Final = (1 << 31) - 1
+"""After it, the sequence numbers of a queue go on below zero, or begin anew."""
+
+_UP: Final = (True, False)
+_HOLD: Final = (True, True)
+_BACK: Final = (False, False)
+_ROUNDS: Final = ((_UP,), (_UP, _HOLD, _BACK), (_HOLD, _BACK), (_HOLD, _BACK, _UP), (_BACK, _UP), (_UP, _BACK))
+"""What is done to all servers, one after the other: the release (whether it is the later one), and whether it holds."""
+
+
+def mixed(case: Case, random: Random) -> tuple[Case, list[Fault]]:
+    """The case with servers of two releases, and who is started as which."""
+    older = random.choice(
+        ((), case.servers, tuple(random.sample(case.servers, random.randrange(1, len(case.servers)))))
+    )
+    created = LAST_NUMBER - random.randrange(12)
+    case = replace(
+        case, go_over_ms=random.choice((50, 300, 1_500)), older=tuple(sorted(older)), children_created=created
+    )
+    planned = _in_rounds(case, random) if random.random() < 0.7 else []
+    for _ in range(random.choice((0, 1, 3) if planned else (3, 6, 12))):
+        server, release = random.choice((LEADER, *case.servers)), random.choice((_UP, _HOLD, _BACK))
+        planned.append(_replaced(random, random.randrange(500, case.calm_ms), server, *release))
+    return case, planned
+
+
+def ordered(case: Case, random: Random) -> tuple[Case, list[Fault]]:
+    """The case with an operator who goes by the manual: all servers are upgraded, or go back by an order, and perhaps
+    the other way round after that."""
+    case = replace(case, children_created=random.choice((0, case.children_created)))
+    is_later = bool(case.older) and random.random() < 0.5
+    planned: list[Fault] = []
+    for at_ms in range(random.randrange(500, 2_500), case.calm_ms, random.choice((4_000, 7_000))):
+        planned.append(Roll(at_ms, random.choice((10, 100, 500)), is_later, random.random() < 0.4))
+        is_later = not is_later
+    return case, planned
+
+
+IN_PEACE: Final = "replaced in peace"
+"""The plan in which nothing happens but upgrades, and how long clients wait for that is judged."""
+
+
+def in_peace(case: Case, random: Random) -> Case:
+    """Three servers as most are, with clients that always write something: upgraded one by one, and back."""
+    down_ms, crashes = random.choice((100, 700)), random.random() < 0.5
+    return replace(
+        case,
+        voters=(1, 2, 3),
+        observers=(),
+        spares=(),
+        is_grouped=False,
+        weights=(),
+        loses_servers=False,
+        tick_ms=random.choice((200, 500, 2_000)),
+        latency_us=random.choice((100, 300, 2_000)),
+        jitter_us=random.choice((50, 500)),
+        disk_us=random.choice((100, 500, 4_000)),
+        drifts_ppm=(0, 0, 0),
+        window_bytes=1 << 20,
+        in_flight_max=64,
+        clients=8,
+        think_us=20_000,
+        has_operator=False,
+        historians=0,
+        local_sessions=False,
+        upgrades_sessions=False,
+        go_over_ms=200,
+        older=(1, 2, 3),
+        children_created=0,
+        calm_ms=12_000,
+        plan=IN_PEACE,
+        faults=(Roll(1_500, down_ms, True, crashes), Roll(6_500, down_ms, False, crashes)),
+    )
+
+
+def is_peaceful(case: Case) -> bool:
+    """Whether servers are replaced one by one, and nothing else happens."""
+    return case.plan == IN_PEACE and all(isinstance(fault, Roll) for fault in case.faults)
+
+
+def _in_rounds(case: Case, random: Random) -> list[Fault]:
+    planned: list[Fault] = []
+    at_ms, gap_ms = random.randrange(500, 3_000), random.choice((100, 300, 600))
+    for release in random.choice(_ROUNDS):
+        for server in random.sample(case.servers, len(case.servers)):
+            planned.append(_replaced(random, at_ms, server, *release))
+            at_ms += random.randrange(gap_ms // 2, 2 * gap_ms)
+        at_ms += random.choice((0, 2 * case.go_over_ms))
+    return planned
+
+
+def _replaced(random: Random, at_ms: int, server: int, is_later: bool, holds: bool) -> Fault:
+    """After a crash a server is started as it was before it goes back, as the manual says."""
+    crashes = is_later and random.random() < 0.2
+    return Replace(at_ms, server, random.choice((10, 100, 500)), is_later, holds, crashes)

@@ -1,0 +1,229 @@
+"""From a seed to a case: how many servers, how quick everything is, what is asked, and every fault.
+
+Some plans are random over all kinds of faults, some follow a schedule that has broken servers before, at random times.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from tools.harness.plans import faults as fx
+from tools.harness.plans import mixed_versions
+from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
+from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
+from tools.harness.plans.schedules import SCHEDULES, members_replaced
+from zkstore.limits import EPOCH_COUNTER_MAX
+
+
+def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Case:
+    """The case of a seed.
+
+    Args:
+        servers: how many voters, where that is not left to the seed.
+        is_bare: agreement alone, without clients and their tree.
+    """
+    random = Random(f"case {seed}")
+    count = servers or random.choices((3, 5, 7), (60, 30, 10))[0]
+    voters = tuple(range(1, count + 1))
+    observers = tuple(range(count + 1, count + 1 + random.choice((0, 0, 0, 1, 2))))
+    spares = tuple(range(count + len(observers) + 1, count + len(observers) + 1 + random.choice((0, 0, 1, 2))))
+    total = count + len(observers) + len(spares)
+    calm_ms = random.randrange(6_000, 16_000)
+    case = Case(
+        seed=seed,
+        voters=voters,
+        observers=observers,
+        spares=spares,
+        tick_ms=random.choice((100, 200, 300)),
+        init_limit=10,
+        sync_limit=5,
+        latency_us=random.choice((100, 300, 2_000)),
+        jitter_us=random.choice((50, 500, 5_000)),
+        disk_us=random.choice((100, 500, 4_000)),
+        drifts_ppm=tuple(random.choice((0, random.randrange(-DRIFT_PPM_MAX, DRIFT_PPM_MAX))) for _ in range(total)),
+        window_bytes=random.choice((2_000, 20_000, 1 << 20)),
+        in_flight_max=random.choice((2, 8, 64)),
+        calm_ms=calm_ms,
+        plan="",
+        faults=(),
+        asks=_asks(random, calm_ms),
+        epoch_counter_max=random.choice((EPOCH_COUNTER_MAX, EPOCH_COUNTER_MAX, EPOCH_COUNTER_MAX, 60)),
+        is_grouped=random.random() < 0.15,
+        checkpoint_ms=random.choice((0, 200, 700, 2_000)),
+        checkpoint_kept=random.choice((0, 0, 5, 50)),
+    )
+    if case.is_grouped:
+        weights = [(voter, random.choice((0, 1, 1, 1, 2, 5))) for voter in voters[:-1]]
+        case = replace(case, weights=tuple((voter, weight) for voter, weight in weights if weight != 1))
+    name = random.choice((*SCHEDULES, *["shifting majorities"] * 3, *["random"] * len(SCHEDULES)))
+    planned = (
+        _random_faults(case, random) if name == "random" else SCHEDULES[name](case, random) + _seasoning(case, random)
+    )
+    if (case.observers or case.spares) and not case.is_grouped:
+        random = Random(f"members of case {seed}")
+        if random.random() < 0.1:
+            name, planned = "members replaced", members_replaced(case, random) + _seasoning(case, random)
+    if not is_bare:
+        random = Random(f"clients of case {seed}")
+        clients, think_us = random.choice((3, 6, 6, 12)), random.choice((30_000, 100_000, 100_000, 300_000))
+        case = replace(case, clients=clients, think_us=think_us, has_operator=random.random() < 0.25)
+        planned += _client_faults(_Dice(case, random))
+        random = Random(f"sessions of case {seed}")
+        are_local = random.random() < 0.2
+        # They ask without end, and nearly double what a run takes.
+        has_historians = Random(f"historians of case {seed}").random() < 0.15
+        case = replace(case, historians=2 * has_historians)
+        case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
+        random = Random(f"lines of case {seed}")
+        if random.random() < 0.15 and not case.is_grouped:
+            planned.append(_new_lines(_Dice(case, random)))
+        random = Random(f"releases of case {seed}")
+        if random.random() < 0.2:
+            case, replaced = mixed_versions.mixed(case, random)
+            if random.random() < 0.5:
+                case, replaced = mixed_versions.ordered(case, random)
+            planned += replaced
+    random = Random(f"machines of case {seed}")
+    if random.random() < 0.08 and not case.has_operator:
+        planned.append(fx.Move(random.randrange(1_500, calm_ms), random.choice((0, 50, 300, 2_000))))
+    case = replace(case, loses_servers=Random(f"losses of case {seed}").random() < 0.3)
+    random = Random(f"peace of case {seed}")
+    if not is_bare and random.random() < 0.03:
+        return mixed_versions.in_peace(case, random)
+    return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+
+
+def _asks(random: Random, calm_ms: int) -> tuple[LeaderRequest, ...]:
+    asks = []
+    at_ms = 0.0
+    mean_ms = random.choice((10, 30, 100))
+    while at_ms < calm_ms:
+        at_ms += random.expovariate(1 / mean_ms)
+        if random.random() < 0.25:
+            asks.append(LeaderRequest(int(at_ms), 0, 0))
+        else:
+            asks.append(LeaderRequest(int(at_ms), random.choice((1, 1, 1, 3)), random.choice((20, 20, 500, 4_000))))
+    return tuple(asks)
+
+
+# --- any fault ------------------------------------------------------------------------------------
+
+
+class _Dice:
+    """Random parts of faults for one case."""
+
+    def __init__(self, case: Case, random: Random) -> None:
+        self.case = case
+        self.random = random
+
+    def at_ms(self) -> int:
+        return self.random.randrange(self.case.calm_ms)
+
+    def for_ms(self) -> int:
+        sync_ms = self.case.tick_ms * self.case.sync_limit
+        return self.random.choice((self.random.randrange(5, 100), self.random.randrange(50, 2 * sync_ms), 3 * sync_ms))
+
+    def server(self) -> int:
+        """An id, or as faults name servers by what they are: LEADER, or -N for one of the others."""
+        chance = self.random.random()
+        if chance < 0.35:
+            return LEADER
+        if chance < 0.5:
+            return -self.random.randrange(1, len(self.case.voters))
+        return self.random.choice(self.case.servers)
+
+    def member(self) -> int:
+        return self.random.choice((*self.case.observers, *self.case.voters))
+
+
+def _crash(dice: _Dice) -> Fault:
+    random = dice.random
+    part = random.choice((0, 1000, random.randrange(1001)))
+    return fx.Crash(dice.at_ms(), dice.server(), dice.for_ms(), part, random.random() < 0.3)
+
+
+def _crash_at(dice: _Dice) -> Fault:
+    random = dice.random
+    effect = random.choice(("Promise", "Adopt", "Append", "Append", "Cut", "InstallRows", "Install", "Belong"))
+    moment = random.choice((BEFORE, AFTER))
+    return fx.CrashAt(dice.at_ms(), dice.server(), effect, random.choice((1, 1, 2, 5)), moment, dice.for_ms())
+
+
+def _partition(dice: _Dice) -> Fault:
+    random, servers = dice.random, dice.case.servers
+    side = random.sample(servers, random.randrange(1, max(2, len(servers) // 2 + 1)))
+    named: tuple[int, ...] = random.choice((tuple(sorted(side)), (LEADER,), (LEADER, -1)))
+    return fx.Partition(dice.at_ms(), dice.for_ms(), named)
+
+
+def _one_way(dice: _Dice) -> Fault:
+    sender, receiver = dice.random.sample(dice.case.servers, 2)
+    return fx.OneWay(dice.at_ms(), dice.for_ms(), sender, receiver)
+
+
+def _reconfigure(dice: _Dice) -> Fault:
+    case, random = dice.case, dice.random
+    role = random.choice(("regroup",) if case.is_grouped else ("voter", "voter", "observer", "leave"))
+    server = random.choice((*case.spares, *case.servers, LEADER)) if role == "leave" else random.choice(case.servers)
+    return fx.Reconfigure(dice.at_ms(), server, role)
+
+
+def _new_lines(dice: _Dice) -> Fault:
+    case, random = dice.case, dice.random
+    role = random.choice(("voter", "observer", "leave"))
+    server = random.choice(case.servers if role == "leave" else case.spares or case.servers)
+    return fx.NewLines(dice.at_ms(), server, role, random.choice((100, 500, 1_500)))
+
+
+_ANY: Final[tuple[tuple[int, Callable[[_Dice], Fault]], ...]] = (
+    (14, _crash),
+    (14, _crash_at),
+    (8, lambda d: fx.Pause(d.at_ms(), d.server(), d.for_ms())),
+    (3, lambda d: fx.ClockJump(d.at_ms(), d.server(), d.random.choice((-100_000, -500, 500, 100_000, 10**9)))),
+    (4, lambda d: fx.DiskSlow(d.at_ms(), d.server(), d.for_ms(), d.random.choice((5, 50, 500)))),
+    (5, lambda d: fx.DiskStall(d.at_ms(), d.server(), d.for_ms())),
+    (5, lambda d: fx.DiskFull(d.at_ms(), d.server(), d.for_ms())),
+    (4, lambda d: fx.DiskFails(d.at_ms(), d.server(), d.for_ms())),
+    (1, lambda d: fx.BitRot(d.at_ms(), d.member(), d.random.randrange(1000), d.random.randrange(10_000))),
+    (3, lambda d: fx.WipeDisk(d.at_ms(), d.server(), d.for_ms())),
+    (10, _partition),
+    (5, _one_way),
+    (6, lambda d: fx.Mute(d.at_ms(), d.for_ms(), d.server(), d.random.random() < 0.5)),
+    (4, lambda d: fx.Flap(d.at_ms(), d.for_ms(), d.server(), d.random.choice((20, 100, 400)))),
+    (6, lambda d: fx.Reset(d.at_ms(), d.server())),
+    (4, lambda d: fx.SlowLinks(d.at_ms(), d.for_ms(), d.server(), d.random.choice((5, 30, 100)))),
+    (4, lambda d: fx.LossyGossip(d.at_ms(), d.for_ms() * 3, d.random.choice((100, 300, 600)))),
+    (3, lambda d: fx.Ghost(d.at_ms(), d.for_ms(), d.server())),
+    (6, _reconfigure),
+    (4, lambda d: fx.Resign(d.at_ms())),
+    (10, lambda d: fx.TakeCheckpoint(d.at_ms(), d.server(), d.random.choice((0, 0, 3, 50)))),
+)
+
+
+def _any(dice: _Dice, count: int) -> list[Fault]:
+    made = dice.random.choices([make_fault for _, make_fault in _ANY], [weight for weight, _ in _ANY], k=count)
+    return [make_fault(dice) for make_fault in made]
+
+
+def _random_faults(case: Case, random: Random) -> list[Fault]:
+    return _any(_Dice(case, random), random.choice((2, 5, 10, 20)))
+
+
+def _seasoning(case: Case, random: Random) -> list[Fault]:
+    """A schedule rarely comes alone."""
+    return _any(_Dice(case, random), random.choice((0, 0, 1, 3)))
+
+
+def _client_faults(dice: _Dice) -> list[Fault]:
+    """Now and then a server loses its clients, some of them, or for a while all."""
+    random = dice.random
+    planned: list[Fault] = []
+    for _ in range(random.randrange(8)):
+        if random.random() < 0.6:
+            planned.append(fx.ClientsCut(dice.at_ms(), dice.server(), random.choice((200, 500, 1000))))
+        else:
+            planned.append(fx.ClientsBlocked(dice.at_ms(), dice.server(), random.randrange(100, 5_000)))
+    return planned

@@ -1,0 +1,83 @@
+"""A recorded run: real servers under the simulator's clients, up to the verdict. A proof adds what hurts them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from tools.harness.checkers.check import Allowances
+from tools.harness.checkers.verdict import Verdict
+from tools.harness.clients.workloads import Workload
+from tools.harness.real_runs.log_check import Clocks, LateHistory, Shelf, judge
+from tools.harness.real_runs.sockets import Sockets
+from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
+
+_STEP_US: Final = 50_000
+_FAREWELL_US: Final = 2_000_000
+
+
+class RecordedRun:
+    """The servers, their clients' sockets, and what is recorded of both. A subclass makes `_workload`."""
+
+    _workload: Workload
+
+    def __init__(self, ensemble: RealEnsemble, *, local_sessions: bool = False, upgrades: bool = False) -> None:
+        self.servers = ensemble.servers
+        self._ensemble = ensemble
+        self._tick_us = ensemble.tick_ms * 1000
+        self._sockets = Sockets({server_id: server.address for server_id, server in self.servers.items()})
+        self._history = LateHistory(report_us=self._tick_us, local_sessions=local_sessions, upgrades=upgrades)
+        self._shelf = Shelf()
+
+    def _disturbed(self) -> None:
+        self._history.disturbed(self._sockets.now_us)
+
+    def _ended(self, server: EnsembleServer) -> None:
+        """Call before a server starts again. A server alone may drop history then, so its log is read now."""
+        self._history.forgot(server.server_id, self._sockets.now_us)
+        if len(self.servers) == 1:
+            self._take(server)
+
+    def _take(self, server: EnsembleServer) -> None:
+        self._shelf.take(server.server_id, server.directory)
+
+    def _answers(self) -> int:
+        return sum(call.returned_us >= 0 for channel in self._history.channels for call in channel.calls)
+
+    def _go_on(self, for_us: int) -> None:
+        """Let the clients work for so long."""
+        self._sockets.run(self._sockets.now_us + for_us)
+        self._ensemble.follow_logs(self._sockets.now_us)
+
+    def _go_on_until(self, at_most_us: int, holds: Callable[[], bool]) -> None:
+        until_us = self._sockets.now_us + at_most_us
+        while self._sockets.now_us < until_us and not holds():
+            self._go_on(_STEP_US)
+
+    def _let_clients_rest(self, timeout_ms: int, served_us_max: int) -> None:
+        """End the recording: abandoned sessions have the time to expire, and the clients take a last look."""
+        self._workload.rest()
+        self._go_on(2 * timeout_ms * 1000 + 4 * self._tick_us + 2 * self._sockets.late_us)
+        self._go_on_until(served_us_max, self._workload.is_everybody_served)
+        self._workload.look_once_more()
+        self._go_on(_FAREWELL_US)
+        self._history.ended(self._sockets.now_us)
+
+    def _close(self) -> None:
+        """Close the clients' connections, kill the servers, and read the rest of their output."""
+        self._sockets.close()
+        self._ensemble.kill()
+        self._ensemble.follow_logs(self._sockets.now_us)
+
+    def _read_disks(self) -> None:
+        for server in self.servers.values():
+            self._take(server)
+        for server in self._ensemble.visitors():
+            self._shelf.trim(server.server_id)
+
+    def _verdict(self, allowances: Allowances) -> tuple[Verdict, list[str]]:
+        """After `_read_disks`: the checkers' verdict, and what is wrong with the voters' directories."""
+        directories = {voter: self.servers[voter].directory for voter in self._ensemble.voters}
+        steps = {server_id: server.clock for server_id, server in self.servers.items()}
+        clocks = Clocks(self._sockets.began_ms, self._ensemble.leaders(), steps)
+        return judge(self._history, self._shelf, directories, clocks, allowances)

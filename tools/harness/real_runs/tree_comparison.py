@@ -1,0 +1,92 @@
+"""All znodes as servers show them to clients, at a moment when nothing changes, and how two servers differ."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack
+from typing import Final, NamedTuple
+
+import trio
+
+from tools.harness.load import Address
+from tools.harness.servers.ensemble_under_test import srvr_line
+from zkstore.client import Acl, Client, Stat, connect
+from zkstore.errors import ConnectionLossError, NoNodeError, SessionLostError
+
+USER: Final = ("digest", b"writer:secret")
+"""The user that may read all that the loads write."""
+
+_SESSION_MS: Final = 30_000
+_ASK_AGAIN_S: Final = 0.2
+_EACH_SERVERS_OWN: Final = "/zookeeper/config"
+"""Apache's servers write it at each start, from their own files."""
+
+
+class SeenZnode(NamedTuple):
+    """All that a client can learn of a znode."""
+
+    data: bytes | None
+    acl: tuple[Acl, ...]
+    stat: Stat
+
+
+async def seen_at_rest(servers: Sequence[Address]) -> list[dict[str, SeenZnode]]:
+    """What each server shows while all stand at the same zxid; waits for that for as long as it takes."""
+    while True:
+        try:
+            async with AsyncExitStack() as stack:
+                clients = [await stack.enter_async_context(_connected(server)) for server in servers]
+                while True:
+                    before = await zxids(servers)
+                    if None not in before and len(set(before)) == 1:
+                        found = [tree for client in clients if (tree := await _read(client))]
+                        if len(found) == len(servers) and await zxids(servers) == before:
+                            return found
+                    await trio.sleep(_ASK_AGAIN_S)
+        except (ConnectionLossError, SessionLostError):
+            await trio.sleep(_ASK_AGAIN_S)
+
+
+async def zxids(servers: Sequence[Address]) -> list[str | None]:
+    """The newest that each server has applied; None where it does not serve."""
+    return [await trio.to_thread.run_sync(srvr_line, server, "Zxid") for server in servers]
+
+
+def _connected(server: Address) -> Client:
+    host, port = server
+    return connect(f"{host}:{port}", timeout_ms=_SESSION_MS, auth=[USER])
+
+
+async def _read(client: Client) -> dict[str, SeenZnode] | None:
+    """The whole tree; None if it changes meanwhile, or the connection is lost."""
+    found: dict[str, SeenZnode] | None = {}
+
+    async def visit(path: str) -> None:
+        nonlocal found
+        try:
+            data, stat = await client.get(path)
+            acl, _ = await client.get_acl(path)
+            names = await client.children(path) if stat.num_children else []
+        except (ConnectionLossError, SessionLostError, NoNodeError):
+            found = None
+            nursery.cancel_scope.cancel()
+            return
+        if found is not None and path != _EACH_SERVERS_OWN:
+            found[path] = SeenZnode(data, acl, stat)
+        for name in names:
+            nursery.start_soon(visit, f"{path.rstrip('/')}/{name}")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(visit, "/")
+    return found
+
+
+def differences(theirs: Mapping[str, SeenZnode], ours: Mapping[str, SeenZnode]) -> Iterator[str]:
+    """A sentence for each znode that is not the same at the observer."""
+    for path in sorted(theirs.keys() | ours.keys()):
+        if path not in ours:
+            yield f"{path} is missing at the observer"
+        elif path not in theirs:
+            yield f"{path} is at the observer only"
+        elif theirs[path] != ours[path]:
+            yield f"{path} is {ours[path]} at the observer and {theirs[path]} in the ensemble"

@@ -1,0 +1,376 @@
+"""Real server processes: how they are started, signalled, waited for and killed, and what their logs say."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple, Self
+
+from tools.harness.servers import clock
+from tools.harness.servers.clock import ClockOffset
+from tools.harness.servers.fork_server import Child, Nursery
+from tools.harness.servers.under_test import START_S_MAX
+from zkstore.failpoints import VARIABLE
+from zkstore.testing import environment
+from zkstore.testing.ports import free_ports
+
+SYNC_LIMIT: Final = 8
+ASK_AGAIN_S: Final = 0.05
+ENDS_WITH_PARENT: Final = ("setpriv", "--pdeathsig", "KILL", "--")
+"""A command prefix: the kernel kills the process when the thread that started it ends."""
+
+_SETTINGS: Final = f"""\
+initLimit=30
+syncLimit={SYNC_LIMIT}
+maxClientCnxns=0
+4lw.commands.whitelist=*
+"""
+_READY: Final = b" serves clients "
+_PORT: Final = re.compile(_READY + rb".*?127\.0\.0\.1:(\d+)\D")
+_TRACEBACK: Final = "Traceback (most recent call last)"
+_LEADS: Final = "this server leads epoch "
+_ALONE: Final = "this server is alone, and leads"
+_FOLLOWS: Final = ("this server follows ", "this server observes ")
+_LOOKS: Final = "no clients are served until there is a leader"
+_SET_ASIDE: Final = "It was set aside, nothing is deleted"
+_STOP_S_MAX: Final = 60.0
+_HEARS_US: Final = 200_000
+"""So long after it first logs a role, a server surely handles SIGTERM."""
+
+
+class ServerProcess:
+    """A process of zkstore's and its log, over any number of starts. As a context manager it runs during the block.
+
+    Attributes:
+        program: the module that is run.
+        pid: of the newest process; 0 before the first start.
+        starts: how often it was started.
+        is_armed: it was started with failpoints.
+    """
+
+    def __init__(
+        self,
+        arguments: Sequence[str],
+        log_path: Path,
+        *,
+        program: str = "zkstore",
+        nursery: Nursery | None = None,
+        prefix: Sequence[str] = ENDS_WITH_PARENT,
+    ) -> None:
+        """With a `fork_server` the process is forked from that. Without one it is run by the command `prefix`."""
+        self.log_path = log_path
+        self.log_path.touch()
+        self.program = program
+        self.pid = self.starts = 0
+        self.is_armed = False
+        self._arguments = arguments
+        self._nursery = nursery
+        self._prefix = prefix
+        self._process: subprocess.Popen[bytes] | Child | None = None
+        self._started_at_bytes = 0
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
+        """Start it without waiting. `armed` names failpoints (`name=crash@N`); `flags` override its own."""
+        environ = self.environ()
+        if armed:
+            environ[VARIABLE] = armed
+        self.is_armed = bool(armed)
+        self._started_at_bytes = self.log_path.stat().st_size
+        arguments = [*self._arguments, *flags]
+        if self._nursery is not None:
+            self._process = self._nursery.start(self.program, arguments, environ, self.log_path)
+        else:
+            command = [*self._prefix, sys.executable, "-m", self.program, *arguments]
+            with self.log_path.open("ab") as log:
+                self._process = subprocess.Popen(command, env=environ, stdout=log, stderr=log)
+        self.pid = self._process.pid
+        self.starts += 1
+
+    def environ(self) -> dict[str, str]:
+        """The environment of the next process, which decides what code it imports."""
+        return environment.for_servers()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether there is a process, paused or not."""
+        return self._process is not None and self._process.poll() is None
+
+    @property
+    def exit_code(self) -> int | None:
+        """Of a process that has ended; minus the signal's number if a signal ended it."""
+        return None if self._process is None else self._process.poll()
+
+    def send(self, number: signal.Signals) -> None:
+        """Send a signal, if there is a process."""
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                self._process.send_signal(number)
+
+    def wait(self) -> None:
+        """Wait until the process has ended."""
+        if self._process is not None:
+            self._process.wait()
+
+    def kill(self) -> None:
+        """Send SIGKILL, and wait for the end."""
+        self.send(signal.SIGKILL)
+        self.wait()
+
+    def stop(self) -> None:
+        """Send SIGTERM and wait for the end; kill a process that takes too long."""
+        self.send(signal.SIGTERM)
+        give_up_s = time.monotonic() + _STOP_S_MAX
+        while self.is_running and time.monotonic() < give_up_s:
+            time.sleep(ASK_AGAIN_S)
+        self.kill()
+
+    def wait_for_port(self) -> int | None:
+        """The loopback port at which it says that it serves; None if it ends before that, or takes too long."""
+        give_up_s = time.monotonic() + START_S_MAX
+        while (line := _PORT.search(self.log_since_start())) is None:
+            if not self.is_running or time.monotonic() > give_up_s:
+                return None
+            time.sleep(ASK_AGAIN_S)
+        return int(line[1])
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the running process has said that it serves clients."""
+        return self.is_running and _READY in self.log_since_start()
+
+    def log(self, from_bytes: int = 0) -> bytes:
+        """The output of all its processes, from that offset on."""
+        with self.log_path.open("rb") as log:
+            log.seek(from_bytes)
+            return log.read()
+
+    def log_since_start(self) -> bytes:
+        """The output of its newest process."""
+        return self.log(self._started_at_bytes)
+
+    def last_words(self, lines: int = 5) -> str:
+        """The end of its log."""
+        return "\n".join(self.log().decode(errors="replace").splitlines()[-lines:])
+
+    def tracebacks(self) -> list[str]:
+        """Exceptions that it has logged, or else one that Python printed."""
+        logged = [str(record["exception"]) for record in records(self.log()) if "exception" in record]
+        _, head, rest = self.log().decode(errors="replace").partition(_TRACEBACK)
+        return logged or ([(head + rest)[-2_000:]] if head else [])
+
+
+def records(log: bytes) -> Iterator[dict[str, Any]]:
+    """The JSON records among some lines of a log."""
+    for line in log.splitlines():
+        if line.startswith(b"{"):
+            with suppress(ValueError):
+                yield json.loads(line)
+
+
+class ServerPorts(NamedTuple):
+    """Where a server listens. The election port is only named in the configuration."""
+
+    client: int
+    peer: int
+    election: int
+
+
+class ServerNetwork:
+    """Where the servers of a run are: all at 127.0.0.1, each with free ports. The nemesis has one that can fail."""
+
+    def __init__(self, ids: Sequence[int]) -> None:
+        free = iter(free_ports(3 * len(ids)))
+        self.hosts = dict.fromkeys(ids, "127.0.0.1")
+        self.ports = {server_id: ServerPorts(next(free), next(free), next(free)) for server_id in ids}
+
+    def prefix(self, server_id: int) -> list[str]:
+        """What a command line begins with to run at that server's place."""
+        return []
+
+    def line(self, server_id: int) -> str:
+        """A server's line in zoo.cfg, without role and client address."""
+        ports = self.ports[server_id]
+        return f"server.{server_id}={self.hosts[server_id]}:{ports.peer}:{ports.election}"
+
+
+class RoleChange(NamedTuple):
+    """When a server's log was seen to name a new role. `epoch` is 0 unless the server leads."""
+
+    time_us: int
+    epoch: int
+
+
+class EnsembleServer(ServerProcess):
+    """`zkstore serve` in a recorded run, with a wall clock that can jump. Its files lie in `root`.
+
+    Attributes:
+        directory: of its data.
+        address: where it serves clients.
+        is_wanted: it was started, and the run has not ended it since.
+        is_meant: it is to run, now or after a while.
+        began_anew: how often it found its data damaged and set it aside.
+        may_break_off: it got SIGTERM before it could handle that signal.
+        roles: oldest first, as of the last `follow_log`.
+        clock: how its wall clock was moved, oldest first.
+    """
+
+    def __init__(
+        self,
+        server_id: int,
+        directory: Path,
+        root: Path,
+        settings: str,
+        flags: Sequence[str],
+        network: ServerNetwork,
+        nursery: Nursery | None,
+    ) -> None:
+        self.server_id = server_id
+        self.directory = directory
+        self.address = host, port = network.hosts[server_id], network.ports[server_id].client
+        self.is_wanted = self.is_meant = self.may_break_off = False
+        self.began_anew = 0
+        self.roles: list[RoleChange] = []
+        self.clock = [ClockOffset(0, 0)]
+        self._first_role_us, self._has_leader = -1, False
+        self._followed_bytes = self._followed_us = 0
+        self._clock_file = root / f"{server_id}.clock"
+        clock.write(self._clock_file, 0)
+        config = root / f"{server_id}.cfg"
+        config.write_text(_SETTINGS + settings, encoding="utf-8")
+        place = ["--data-dir", str(directory), "--host", host, "--client-port", str(port)]
+        prefix = network.prefix(server_id)
+        super().__init__(
+            [str(self._clock_file), "serve", str(config), *place, *flags],
+            root / f"{server_id}.log",
+            program=clock.__name__,
+            nursery=None if prefix else nursery,
+            prefix=prefix,
+        )
+
+    def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
+        """Start it; what its last process logged does not count for the new one."""
+        self.follow_log(self._followed_us)
+        super().start(armed, flags)
+        self.is_wanted = self.is_meant = True
+        self._first_role_us, self._has_leader = -1, False
+
+    @property
+    def serves(self) -> bool:
+        """Whether the running process leads or follows, as of the last `follow_log`."""
+        return self.is_running and self._has_leader
+
+    def kill(self) -> None:
+        """Send SIGKILL and wait; this end is no finding."""
+        self.is_wanted = False
+        super().kill()
+
+    def terminate(self, now_us: int) -> None:
+        """Send SIGTERM without waiting; this end is no finding."""
+        self.is_wanted = False
+        self.may_break_off = self._first_role_us < 0 or now_us < self._first_role_us + _HEARS_US
+        self.send(signal.SIGTERM)
+
+    def step_clock(self, by_ms: int, now_us: int) -> None:
+        """Let its wall clock jump."""
+        self.clock.append(ClockOffset(now_us, self.clock[-1].offset_us + by_ms * 1000))
+        clock.write(self._clock_file, self.clock[-1].offset_us // 1000)
+
+    def follow_log(self, now_us: int) -> None:
+        """Note the roles in the lines that are new in its log."""
+        whole = self.log(self._followed_bytes).rpartition(b"\n")[0]
+        self._followed_bytes += len(whole) + 1 if whole else 0
+        self._followed_us = now_us
+        for record in records(whole):
+            message = str(record.get("message", ""))
+            if message.startswith(_LEADS):
+                epoch = int(message.removeprefix(_LEADS).partition(";")[0])
+            elif message.startswith((_ALONE, _LOOKS, *_FOLLOWS)):
+                epoch = int(message.startswith(_ALONE))
+            else:
+                self.began_anew += _SET_ASIDE in message
+                continue
+            self.roles.append(RoleChange(now_us, epoch))
+            self._has_leader = not message.startswith(_LOOKS)
+            if self._first_role_us < 0:
+                self._first_role_us = now_us
+
+
+class RealEnsemble:
+    """All servers of a recorded run, by id. A single voter stands alone; other servers come as observers."""
+
+    def __init__(
+        self,
+        root: Path,
+        voters: int,
+        flags: Mapping[int, Sequence[str]],
+        *,
+        tick_ms: int,
+        settings: str = "",
+        network: ServerNetwork | None = None,
+        directories: Mapping[int, Path] | None = None,
+        nursery: Nursery | None = None,
+        kind: type[EnsembleServer] = EnsembleServer,
+    ) -> None:
+        """There is a server for each key of `flags`. Their data lies below `root`, unless `directories` say where."""
+        self.tick_ms = tick_ms
+        self.voters = range(1, voters + 1)
+        self.network = network = network or ServerNetwork(list(flags))
+        self.servers: dict[int, EnsembleServer] = {}
+        settings = f"tickTime={tick_ms}\n{settings}"
+        if voters > 1:
+            settings += "".join(f"{network.line(voter)}\n" for voter in self.voters)
+        for server_id, own_flags in flags.items():
+            own_line = "" if server_id in self.voters else f"{network.line(server_id)}:observer\n"
+            my_id = ["--my-id", str(server_id)] if voters > 1 else []
+            directory = directories[server_id] if directories else root / str(server_id)
+            self.servers[server_id] = kind(
+                server_id, directory, root, settings + own_line, [*my_id, *own_flags], network, nursery
+            )
+
+    def line(self, server_id: int, role: str) -> str:
+        """A server as a reconfiguration names it."""
+        host, port = self.servers[server_id].address
+        return f"{self.network.line(server_id)}:{role};{host}:{port}"
+
+    def visitors(self) -> list[EnsembleServer]:
+        """The servers that do not vote when a run begins and when it ends."""
+        return [server for server_id, server in self.servers.items() if server_id not in self.voters]
+
+    def follow_logs(self, now_us: int) -> None:
+        """Read what is new in all logs."""
+        for server in self.servers.values():
+            server.follow_log(now_us)
+
+    def leader(self) -> EnsembleServer | None:
+        """The running server that leads the highest epoch, by the logs; None if none leads."""
+        leading = [one for one in self.servers.values() if one.is_running and one.roles and one.roles[-1].epoch]
+        return max(leading, key=lambda server: server.roles[-1].epoch, default=None)
+
+    def leaders(self) -> dict[int, int]:
+        """The id of the server that led each epoch."""
+        return {role.epoch: one.server_id for one in self.servers.values() for role in one.roles if role.epoch}
+
+    def unexpected_ends(self) -> list[EnsembleServer]:
+        """The servers that have ended by themselves."""
+        return [server for server in self.servers.values() if server.is_wanted and not server.is_running]
+
+    def kill(self) -> None:
+        """Kill all servers, as nearly at once as can be."""
+        for server in self.servers.values():
+            server.send(signal.SIGKILL)
+        for server in self.servers.values():
+            server.kill()

@@ -1,0 +1,7 @@
+"""Programs that record what a release promises, for the tests in tests/released. Start with `samples`.
+
+samples           writes a release's data directories, backups and public interface to data/samples/released
+surface           lists the public interface: commands, flags, settings, names and JSON fields
+overflow_samples  writes the samples whose sequence numbers have overflowed
+screenshot        takes the README's picture of the web UI
+"""

@@ -1,0 +1,66 @@
+"""Makes the samples of a queue whose sequence numbers have passed 2147483647, into data/samples/overflowed:
+
+    python tools/overflow_samples.py
+
+tests/released/test_overflowed.py opens all of them, and has the first release refuse them.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tools.release.samples import keep
+from zkstore.cli.main import main as zkstore
+from zkstore.storage.store import Store
+from zkstore.testing.servers import Server
+
+OVERFLOWED: Final = Path(__file__).parents[2] / "data" / "samples" / "overflowed"
+QUEUE: Final = "/queue"
+_LINES: Final = (
+    {"format": "zkstore tree", "version": 1, "zxid": "0x10"},
+    {"path": "/"},
+    {"path": QUEUE, "stat": {"cversion": -4}},  # 2147483646 znodes were created in it
+)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Anew, in place of those that are there."""
+    if arguments:
+        print("usage: python -m tools.overflow_samples")
+        return 0 if "--help" in arguments else 2
+    shutil.rmtree(OVERFLOWED, ignore_errors=True)
+    OVERFLOWED.mkdir()
+    with tempfile.TemporaryDirectory() as scratch:
+        home = Path(scratch)
+        data = home / "data"
+        import_queue(data)
+        store = Store.open(data)
+        store.recover()
+        store.take_snapshot()  # so that there is a past to look at
+        store.close()
+        server = Server(data)
+        server.start()
+        for _ in range(4):
+            zkstore(["shell", "--server", server.address, "create", "-s", f"{QUEUE}/n-", "x"])
+        server.crash()
+        keep(data, OVERFLOWED / "crashed.tar.gz")
+        server.start()
+        server.stop()
+        keep(data, OVERFLOWED / "stopped.tar.gz")
+        zkstore(["backup", str(data), str(OVERFLOWED / "history.zkb"), "--history"])
+        zkstore(["export", str(data), str(OVERFLOWED / "tree.jsonl"), "--format", "jsonl"])
+        zkstore(["export", str(data), str(home / "apache"), "--format", "apache"])
+        keep(home / "apache", OVERFLOWED / "apache.tar.gz")
+    return 0
+
+
+def import_queue(data: Path) -> None:
+    """A new data directory with a queue that the next but one create takes to 2147483647."""
+    lines = data.with_suffix(".jsonl")
+    lines.write_text("".join(json.dumps(line) + "\n" for line in _LINES))
+    assert zkstore(["import", str(lines), str(data)]) == 0

@@ -1,0 +1,130 @@
+"""Plans biased to the faults that matter to one bug or another, and random within.
+
+Most bugs need none: the plans of any seed find them. A focus saves seeds where several rare things must come together;
+it knows what kind of faults that is, and neither the moments nor the servers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+
+from tools.harness.plans import faults as fx
+from tools.harness.plans import mixed_versions
+from tools.harness.plans.case import Case, LeaderRequest
+from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
+from tools.harness.plans.schedules import SCHEDULES
+
+Focus = Callable[[Case, Random], Case]
+"""Makes of a seed's case one with other faults."""
+
+
+def plan(*names: str) -> Focus:
+    """One of these schedules, and nothing beside it."""
+
+    def focus(case: Case, random: Random) -> Case:
+        name = random.choice(names)
+        return _with(case, name, SCHEDULES[name](case, random))
+
+    return focus
+
+
+def checkpoints(case: Case, random: Random) -> Case:
+    """Servers take checkpoints and start again from them."""
+    planned: list[Fault] = []
+    at_ms = 1_500
+    while at_ms < case.calm_ms - 1_500:
+        server = random.choice(case.voters)
+        planned.append(fx.TakeCheckpoint(at_ms, server, random.choice((0, 0, 3))))
+        planned.append(fx.Crash(at_ms + random.randrange(1_000), server, random.randrange(50, 1_000), 1000, False))
+        at_ms += random.randrange(200, 1_500)
+    return _with(case, "checkpoints", planned)
+
+
+def moved(case: Case, random: Random) -> Case:
+    """All servers are brought to other machines, once or twice."""
+    moves: list[Fault] = [fx.Move(at_ms, random.choice((0, 100, 1_000))) for at_ms in (2_000, 4_500)]
+    return _with(case, "moved", moves[: random.choice((1, 2))])
+
+
+def ordered_back(case: Case, random: Random) -> Case:
+    """The numbers of queues pass their end, and then all servers go back by an order."""
+    case = replace(_of_three(case), clients=6, think_us=20_000, has_operator=False, go_over_ms=50, checkpoint_ms=0)
+    case = replace(case, children_created=mixed_versions.LAST_NUMBER - random.randrange(3))
+    back: Fault = fx.Roll(random.randrange(2_000, 5_000), 100, False, random.random() < 0.7)
+    return _with(case, "ordered back", [back])
+
+
+def lagging(case: Case, random: Random) -> Case:
+    """A server comes back epochs behind, and crashes in the midst of it, while those that know more come and go."""
+    planned: list[Fault] = []
+    case = _of_three(case)
+    for round_ms in range(800, case.calm_ms - 2_000, 4_000):
+        behind = random.choice(case.voters)
+        back_ms = round_ms + random.randrange(600, 2_000)
+        planned.append(fx.Crash(round_ms, behind, back_ms - round_ms, 0, False))
+        for _ in range(random.choice((0, 1, 2, 2))):
+            planned.append(fx.Resign(random.randrange(round_ms, back_ms)))
+        for server in case.voters:
+            for first_ms, last_ms, share in ((-50, 10, 0.7), (100, 1_200, 0.5)):
+                if server != behind and random.random() < share:
+                    hit_ms, down_ms = back_ms + random.randrange(first_ms, last_ms), random.randrange(50, 1_500)
+                    planned.append(fx.Crash(hit_ms, server, down_ms, random.choice((0, 1000)), False))
+        effect, moment = random.choice(("Adopt", "Adopt", "Append")), random.choice((BEFORE, AFTER))
+        planned.append(fx.CrashAt(back_ms, behind, effect, 1, moment, random.randrange(10, 300)))
+    return _with(case, "lagging", planned)
+
+
+def relay(case: Case, random: Random) -> Case:
+    """Three servers, and one of them is down: the leader, most of the time. It comes back about when the next one goes,
+    and may have left a write that nobody else has."""
+    planned: list[Fault] = []
+    case = replace(case, calm_ms=16_000)
+    asks = [LeaderRequest(900, 1, 20)]
+    at_ms = 1_200
+    while at_ms < case.calm_ms - 300:
+        gap_ms = random.randrange(400, 1_400)
+        down_ms = max(20, gap_ms + random.randrange(-200, 400))
+        hit_ms, has_tail = at_ms, random.random() < 0.6
+        if has_tail:
+            planned.append(fx.Partition(at_ms, random.randrange(60, 200), (LEADER,)))
+            asks.append(LeaderRequest(at_ms + 10, 1, 20))
+            hit_ms += random.randrange(30, 150)
+        planned.append(fx.Crash(hit_ms, LEADER, down_ms, 1000, has_tail))
+        at_ms += gap_ms
+    return replace(_with(_of_three(case), "relay", planned), asks=tuple(asks), tick_ms=100)
+
+
+def replaced(case: Case, random: Random) -> Case:
+    """One of three voters is away while two others come and the rest leave. Then it comes back, and some are gone."""
+    away, *leaving = random.sample((1, 2, 3), 3)
+    changes = [(4, "voter"), (5, "voter"), *((server, "leave") for server in leaving)]
+    planned: list[Fault] = [fx.Crash(1_000, away, 10_000, 0, False)]
+    for at_ms, (server, role) in zip(sorted(random.sample(range(1_500, 4_500), 4)), changes, strict=True):
+        planned.append(fx.Reconfigure(at_ms, server, role))
+    drifts_ppm = tuple(random.choice(case.drifts_ppm) for _ in range(5))
+    case = replace(case, voters=(1, 2, 3), observers=(), spares=(4, 5), drifts_ppm=drifts_ppm, calm_ms=5_000)
+    return replace(_with(case, "replaced", planned), is_grouped=False, loses_servers=True)
+
+
+def wiped(case: Case, random: Random) -> Case:
+    """Of three disks one is wiped, while another lags behind and the third, which knows all, is about to go."""
+    return _with(_of_three(case), "wiped disks", SCHEDULES["wiped disks"](_of_three(case), random))
+
+
+def crowded(case: Case, random: Random) -> Case:
+    """No server fails, and so many clients write that one segment carries the requests of several."""
+    return replace(_with(replace(_of_three(case), calm_ms=1_200), "crowded", []), clients=12, think_us=20_000)
+
+
+def _of_three(case: Case) -> Case:
+    """The case with three voters, and nobody else: it takes two failures to go wrong, and not three."""
+    return replace(case, voters=case.voters[:3], observers=(), spares=(), drifts_ppm=case.drifts_ppm[:3])
+
+
+def _with(case: Case, name: str, planned: list[Fault]) -> Case:
+    """The case, with these faults only; what strikes its clients stays."""
+    of_clients: list[Fault] = [fault for fault in case.faults if isinstance(fault, fx.ClientsCut | fx.ClientsBlocked)]
+    faults = sorted(planned + of_clients, key=lambda fault: fault.at_ms)
+    return replace(case, plan=name, faults=tuple(faults))

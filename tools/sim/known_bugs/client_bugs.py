@@ -1,0 +1,244 @@
+"""The traps of locks and mirrors that other clients fell into, each put into zkstore's client as an exhibit."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any
+
+import trio
+
+from tools.harness.plans.case import Case
+from tools.sim.known_bugs.mutant import Exhibit, Patches, exhibit
+from tools.sim.recipes import world as programs
+from tools.sim.recipes.program import ASLEEP, CANCELLATION, CUT_OFF, LOST_ANSWER, SERVER_CUT_OFF, STOPPED
+from zkstore.client.operations import Operations
+from zkstore.client.recipes import claim, lock, mirror_sources
+from zkstore.client.recipes.claim import Claim
+from zkstore.client.recipes.held import Held
+from zkstore.client.recipes.mirror_copy import Copy
+from zkstore.client.recipes.protected import ProtectedZnode, children_or_none, retry
+from zkstore.client.recipes.shapes import places_of
+from zkstore.client.session.deadline import Deadline
+from zkstore.client.session.session import Session
+from zkstore.errors import ConnectionLossError, NoNodeError
+
+Build = Callable[[Patches], None]
+
+_TWO_HOLDERS = {"one holder", "belief", "cancelled"}
+
+
+def trap(name: str, origin: str, falls: set[str], *faults: str, **changes: Any) -> Callable[[Build], Exhibit]:
+    """See `mutant`. Only these `faults` strike, so that few seeds do; `changes` are other fields of the case."""
+
+    def focus(case: Case, _: Random) -> Case:
+        fields: dict[str, Any] = {"recipe": "lock", "faults": (), "go_over_ms": 0, "program_faults": faults}
+        return replace(programs.make(case.seed), **fields | changes)
+
+    return exhibit(name, origin=origin, falls=falls, seeds_max=30, focus=focus)
+
+
+def always(value: object) -> property:
+    """An attribute that ignores what is assigned to it."""
+    return property(lambda _: value, lambda _, __: None)
+
+
+# --- creating and deleting ------------------------------------------------------------------------
+
+
+@trap(
+    "a create whose answer is lost is simply repeated",
+    "go-zookeeper 229",
+    {"turn at last", "nothing left"},
+    LOST_ANSWER,
+)
+def creates_again(patches: Patches) -> None:
+    """The first znode stood in line, and its owner did not know. Everybody waited behind it, the owner too."""
+
+    def create(self: ProtectedZnode, *arguments: Any) -> Any:
+        self.__class__ = forgetful
+        return original(self, *arguments)
+
+    forgetful = type("Forgetful", (ProtectedZnode,), {"_lost_an_answer": always(False)})
+    original = patches.set(ProtectedZnode, "create", create)
+
+
+@trap("the search for one's znode finds that of an old session", "Curator 1018, 1121, 1137", _TWO_HOLDERS, CUT_OFF)
+def adopts_old_znode(patches: Patches) -> None:
+    """The GUID outlived the session, and nobody compared the znode's owner. The znode vanished under its new holder."""
+    prefixes: dict[object, str] = {}
+
+    def new_prefix(*arguments: Any) -> str:
+        return prefixes.setdefault(trio.lowlevel.current_task(), make_prefix(*arguments))
+
+    async def create(self: ProtectedZnode, *arguments: Any) -> Any:
+        for name in await retry(self._search):
+            stat = await retry(partial(self._ops.exists, f"{self._parent}/{name}"))
+            if stat is not None and stat.ephemeral_owner != self._session_id:
+                self.name = name
+                return stat
+        return await original(self, *arguments)
+
+    async def leave_to_expire(self: Session, dial: object, address: object) -> None:
+        """zkstore's client closes its old session first, which would hide the bug."""
+
+    make_prefix = patches.set(lock, "new_prefix", new_prefix)
+    original = patches.set(ProtectedZnode, "create", create)
+    patches.set(Session, "_close_abandoned", leave_to_expire)
+
+
+@trap("a repeated unlock deletes the next holder's znode", "etcd 22082", {"own znode", "belief"}, LOST_ANSWER)
+def unlocks_twice(patches: Patches) -> None:
+    """An unlock named the lock and not its holder. Its answer was lost, and the repetition struck the next holder."""
+
+    async def delete(self: ProtectedZnode, name: str) -> bool:
+        try:
+            await self._ops.delete(f"{self._parent}/{name}")
+        except NoNodeError:
+            return False
+        except ConnectionLossError:
+            for first in places_of(await children_or_none(self._ops, self._parent))[:1]:
+                await original(self, first.znode)
+            await original(self, name)
+        return True
+
+    original = patches.set(ProtectedZnode, "_delete", delete)
+
+
+@trap("a release is cancelled half-way", "redis-py 3847, 4258", {"turn at last", "nothing left"}, CANCELLATION)
+def releases_unshielded(patches: Patches) -> None:
+    """The release awaited something in a task that was cancelled. The program had let go, and the znode stayed."""
+
+    async def withdraw(self: lock.Lock, given_up: Claim) -> None:
+        await trio.lowlevel.checkpoint()
+        await original(self, given_up)
+
+    original = patches.set(lock.Lock, "_withdraw", withdraw)
+
+
+@trap("a lock's parents stay for ever", "kazoo 334, 563", {"nothing left"}, children_created=0)
+def keeps_parents(patches: Patches) -> None:
+    """The parents were plain znodes. Each path that had ever been locked stayed, with no way to opt out."""
+
+    async def make_path(self: Operations, path: str, acl_of: object, container: bool) -> None:
+        await original(self, path, acl_of, False)
+
+    original = patches.set(Operations, "_make_path", make_path)
+
+
+# --- the line -------------------------------------------------------------------------------------
+
+
+@trap("the line is sorted by numbers that wrap", "kazoo 730", {"one holder", "fences"}, children_created=2**31 - 6)
+def sorts_by_number(patches: Patches) -> None:
+    """After 2147483647 came a lower number. The newcomer saw itself first in line while another held the lock."""
+
+    async def in_order(ops: object, path: str, names: list[str], czxids: object) -> Any:
+        return places_of(names)
+
+    patches.set(claim, "in_order", in_order)
+
+
+@trap("every waiter watches the holder", "ZooKeeper's recipes", {"no herd"})
+def wakes_everybody(patches: Patches) -> None:
+    """Each release woke all waiters. All of them read the line again, and all but one went back to sleep."""
+
+    async def watch_the_way(self: Claim, own: Any, ahead: list[Any], blocker: Any) -> Any:
+        return await original(self, own, ahead, ahead[0])
+
+    original = patches.set(Claim, "_watch_the_way", watch_the_way)
+
+
+# --- time -----------------------------------------------------------------------------------------
+
+
+@trap("a holder waits for a server to tell it that its session is gone", "kazoo 2, Curator 727", _TWO_HOLDERS, CUT_OFF)
+def has_no_deadline(patches: Patches) -> None:
+    """The holder was cut off, so no server could tell it. Its body went on beside that of the next holder."""
+
+    def update(self: Deadline) -> None:
+        self.at_s = math.inf
+
+    patches.set(Deadline, "_update", update)
+
+
+@trap(
+    "pings that a cut-off server answers count for the deadline",
+    "zkstore's design",
+    _TWO_HOLDERS,
+    SERVER_CUT_OFF,
+    sync_limit=30,
+    tick_ms=200,
+)
+def trusts_pings(patches: Patches) -> None:
+    """A server that has lost its leader answers pings for syncLimit ticks. The leader expired the session meanwhile."""
+
+    patches.set(Deadline, "rely", lambda self, now_s: None)
+    patches.set(Deadline, "stop_relying", lambda self: None)
+
+
+@trap("the deadline is on a clock that stops while the machine sleeps", "etcd 10811", {"belief"}, ASLEEP)
+def sleeps_through(patches: Patches) -> None:
+    """The laptop's lid was closed for longer than the session lasted. Afterwards the holder saw time left."""
+
+    def start(self: Session) -> None:
+        original(self)
+        self._loop.now = trio.lowlevel.current_clock().current_time
+
+    original = patches.set(Session, "_start", start)
+
+
+@trap("a holder's writes are not guarded", "Kleppmann 2016", {"guarded writes"}, STOPPED)
+def writes_unguarded(patches: Patches) -> None:
+    """The holder checked its lock and then stood still. Its write arrived when the lock was another's."""
+
+    def transaction(self: Held) -> Any:
+        self.check()
+        return Operations(self._term._session, self._term.client._chroot, self._term._session.watches).transaction()
+
+    patches.set(Held, "transaction", transaction)
+
+
+@trap("a blocked event loop loses its locks without a word", "asyncio's clients", {"standstill told"}, STOPPED)
+def stands_still_silently(patches: Patches) -> None:
+    """A blocking call in the user's code kept the client from pinging. The log showed only an expired session."""
+    patches.set(Session, "_note_lateness", lambda self, late_s: None)
+
+
+# --- copies ---------------------------------------------------------------------------------------
+
+_WRONG_COPY = {"true copy", "each change once", "turn at last"}
+
+
+@trap("a copy tells changes by the version alone", "Curator 911", _WRONG_COPY, CUT_OFF, recipe="mirror")
+def compares_versions(patches: Patches) -> None:
+    """A znode that was made anew had version 0 again. The copy saw no change and kept the old data."""
+
+    def compare(self: Copy, found: dict[str, Any], zxid: int, *, is_exact: bool) -> Any:
+        same = {
+            path: old
+            for path, old in self.znodes.items()
+            if found.get(path) is not None and found[path].stat.version == old.stat.version == 0
+            if found[path].stat.czxid != old.stat.czxid
+        }
+        return original(self, {**found, **same}, zxid, is_exact=is_exact)
+
+    original = patches.set(Copy, "compare", compare)
+
+
+@trap("a copy trusts its persistent watch after a reconnection", "Accumulo 5256", _WRONG_COPY, CUT_OFF, recipe="mirror")
+def misses_the_gap(patches: Patches) -> None:
+    """The watch was set again, and nothing was read again. What had happened meanwhile never reached the copy."""
+
+    def begin(self: Any, link: mirror_sources.Link, connection: int) -> None:
+        original(self, link, connection)
+        if link.copy.zxid >= 0:
+            self._due.clear()
+
+    original = patches.set(mirror_sources._Watching, "__init__", begin)
+
+
+TRAPS = tuple(value for value in list(globals().values()) if isinstance(value, Exhibit))

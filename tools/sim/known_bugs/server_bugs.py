@@ -1,0 +1,410 @@
+"""The exhibits: each is a function that puts one bug in, and its docstring tells the bug's story."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Any
+
+from tools.sim.known_bugs import biased_plans
+from tools.sim.known_bugs.mutant import Patches, exhibit
+from tools.sim.world.disk import CheckpointImage, SimulatedDisk
+from tools.sim.world.peer_host import BareState, PeerHost, folded
+from zkstore import quick
+from zkstore.replica.leading.reconfig import Reconfiguration
+from zkstore.replica.learning import Learning
+from zkstore.replica.member import StateMachine
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.role import UNKNOWN_TXN
+from zkstore.wire.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
+from zkstore.wire.opcodes import Opcode
+from zkstore.zab import own_lines
+from zkstore.zab.effects import Adopt, Append, DiskEffect, GoOver, Install
+from zkstore.zab.election import Voting
+from zkstore.zab.leading import broadcast
+from zkstore.zab.leading.leader import SYNCING, Leader
+from zkstore.zab.learning import learner
+from zkstore.zab.learning.learner import Learner
+from zkstore.zab.peer import Peer
+
+# --- elections and epochs -------------------------------------------------------------------------
+
+
+def without_patience(patches: Patches) -> None:
+    """A server that has looked for a while takes a leader at its word. That would hide the bug, so turn it off."""
+    patches.set(Voting, "_is_late", False)
+
+
+@exhibit(
+    "a server with a log of a later epoch than it has adopted does not start",
+    origin="ZooKeeper 1653, 2307",
+    falls={"I2"},
+    seeds_max=100,
+    focus=biased_plans.lagging,
+)
+def refuses_to_boot(patches: Patches) -> None:
+    """Log and epoch were two files, and a crash between the two writes left the log ahead. The server refused to start
+    with an inconsistent epoch, though what it had was the beginning of a sound history."""
+
+    def elect(self: Peer) -> None:
+        """Stops instead, where the log is ahead."""
+        core = self._core
+        if core.epoch_of_log() > core.adopted_epoch:
+            core.stop("I2", core.durable[0], f"epoch {core.adopted_epoch} is adopted, and the log is of a later one")
+        else:
+            original(self)
+
+    original = patches.set(Peer, "_elect", elect)
+
+
+@exhibit(
+    "a server that missed changes of members counts votes by the old ones",
+    origin="zkstore, found by its simulator once operators replaced members while others were away",
+    falls={"I21"},
+    seeds_max=50,
+    focus=biased_plans.replaced,
+)
+def counts_by_old_members(patches: Patches) -> None:
+    """A server came back after the others had been replaced. It and one of the new ones were a quorum, but it waited
+    for the votes of servers that were gone for good, and did not believe the new one, which it did not know."""
+    without_patience(patches)
+
+    def heard(self: Voting, vote: Vote, now_ms: int) -> str | None:
+        """As if nobody's configuration were newer."""
+        wrong: str | None = original(self, vote._replace(config_version=0), now_ms)
+        return wrong
+
+    original = patches.set(Voting, "heard", heard)
+
+
+@exhibit(
+    "servers that have moved look for each other where they were",
+    origin="ZooKeeper 2819 (2017)",
+    falls={"I21"},
+    seeds_max=5,
+    is_bare=True,
+    focus=biased_plans.moved,
+)
+def looks_at_the_old_place(patches: Patches) -> None:
+    """What had been agreed on counted for more than the servers' own lines. Brought to other machines, with lines that
+    name these, they called at the old addresses and listened there, and never found each other."""
+    patches.set(
+        Peer,
+        "addresses",
+        property(lambda self: own_lines.addresses(None, self.config, self.pending_config)),
+    )
+    patches.set(Peer, "own_line", property(lambda self: self.config.by_id.get(self.settings.server_id)))
+
+
+# --- synchronisation and the disk -----------------------------------------------------------------
+
+
+@exhibit(
+    "the epoch is adopted before the history is on disk",
+    origin="ZooKeeper 4643, 4785 (2024)",
+    falls={"I12", "I4", "I14", "I5"},
+    seeds_max=200,
+    focus=biased_plans.lagging,
+)
+def adopted_too_early(patches: Patches) -> None:
+    """A follower wrote the new epoch to its file while the history that belongs to it was still on its way to the log.
+    After a crash it had a high epoch and a short log, won the election with it, and committed writes were cut off."""
+
+    def ask(self: SimulatedDisk, effect: DiskEffect) -> None:
+        """The epoch is there at once if it would have to wait for a segment."""
+        if isinstance(effect, Adopt) and any(isinstance(other, Append) for other in (*self._writing, *self._queue)):
+            self.adopted_epoch = effect.epoch
+            self._owner.disk_changed(effect, [])
+        original(self, effect)
+
+    original = patches.set(SimulatedDisk, "ask", ask)
+
+
+@exhibit(
+    "a snapshot is acknowledged before it is on disk",
+    origin="ZooKeeper 2872 (2017), 3642 (2020)",
+    falls={"I11"},
+    seeds_max=50,
+    focus=biased_plans.plan("late joiner"),
+)
+def snapshot_in_memory(patches: Patches) -> None:
+    """A follower took a snapshot into memory and went on from there as if it had been stored. The next leader sent it
+    what followed, and after a power cut there was nothing for it to follow."""
+
+    def snapshot(self: Learner, message: Any) -> str | None:
+        """Goes on with its last message, and not when it is installed."""
+        wrong: str | None = original(self, message)
+        if wrong is None and isinstance(message, SnapshotEnd):
+            self.stage = learner.SYNCING
+            self._reply(Position(POSITION, *self._arriving))
+        return wrong
+
+    def done(self: Learner, effect: DiskEffect) -> None:
+        if not isinstance(effect, Install):
+            finish(self, effect)
+
+    original = patches.set(Learner, "_snapshot", snapshot)
+    finish = patches.set(Learner, "done", done)
+
+
+@exhibit(
+    "a snapshot holds what is not committed",
+    origin="ZooKeeper 1558 (2013)",
+    falls={"I14", "I15", "I16"},
+    seeds_max=100,
+    focus=biased_plans.plan("isolated leader with a tail"),
+)
+def snapshot_beyond_the_commit(patches: Patches) -> None:
+    """A server took its snapshot of a tree that had transactions of its log's uncommitted tail in it. The log could be
+    cut back to what the others had; the snapshot could not."""
+
+    def image(self: PeerHost) -> CheckpointImage:
+        """With all that has been learned applied, and then as it was before."""
+        before = self.applied, self.digest
+        for segment in self._learned:
+            self.applied = (segment.last_zxid, segment.crc)
+            self.digest = folded(self.digest, segment)
+        taken: CheckpointImage = original(self)
+        self.applied, self.digest = before
+        return taken
+
+    original = patches.set(PeerHost, "image", image)
+
+
+@exhibit(
+    "a snapshot holds more than its zxid says",
+    origin="ZooKeeper 3104 (2018), 3144, 3145",
+    falls={"I15"},
+    seeds_max=50,
+    focus=biased_plans.checkpoints,
+)
+def fuzzy_snapshot(patches: Patches) -> None:
+    """A snapshot was taken while writes went on, so it held later changes than its name. What was replayed on top had
+    partly been applied already, and not every transaction can bear that."""
+
+    def image(self: PeerHost) -> CheckpointImage:
+        """The state of now, by the name of one segment earlier."""
+        taken: CheckpointImage = original(self)
+        earlier = self._disk.log.end_at_or_before(taken.zxid - 1)
+        return taken if earlier is None or earlier[0] == 0 else taken._replace(zxid=earlier[0], crc=earlier[1])
+
+    original = patches.set(PeerHost, "image", image)
+
+
+@exhibit(
+    "a snapshot holds less than its zxid says",
+    origin="etcd 13766 (2022)",
+    falls={"I15"},
+    seeds_max=50,
+    focus=biased_plans.checkpoints,
+)
+def index_ahead_of_the_state(patches: Patches) -> None:
+    """The index of the last entry applied was stored before what the entry changed. After a crash in between, the
+    member skipped entries, and its state differed from the others' for good."""
+
+    def apply_to(self: PeerHost, zxid: int) -> None:
+        before[self.server_id] = self.digest
+        original(self, zxid)
+
+    def image(self: PeerHost) -> CheckpointImage:
+        """The zxid of now, with the state of one segment earlier."""
+        taken: CheckpointImage = take(self)
+        digest = before.get(self.server_id, taken.digest)
+        return CheckpointImage(taken.zxid, taken.crc, digest, BareState(digest, taken.content.config))
+
+    before: dict[int, int] = {}
+    original = patches.set(PeerHost, "_apply_to", apply_to)
+    take = patches.set(PeerHost, "image", image)
+
+
+@exhibit(
+    "an empty disk has a vote",
+    origin="ZooKeeper 261 (2017)",
+    falls={"I4", "I5", "I14", "I16", "I3"},
+    seeds_max=50,
+    focus=biased_plans.wiped,
+)
+def empty_disk_votes(patches: Patches) -> None:
+    """A server whose disk had been wiped took part in elections as if it had never known anything. Together with one
+    that lagged behind it was a quorum, and what the two had acknowledged before was gone."""
+
+    def wipe(self: SimulatedDisk) -> None:
+        original(self)
+        self.enrolment = ENROLLED
+
+    original = patches.set(SimulatedDisk, "wipe", wipe)
+
+
+# --- broadcast ------------------------------------------------------------------------------------
+
+
+@exhibit(
+    "half of the voters commit",
+    origin="Raft libraries: the median of an even number of members",
+    falls={"I18"},
+    seeds_max=100,
+    focus=biased_plans.plan("reconfigured under fire"),
+)
+def half_commits(patches: Patches) -> None:
+    """The commit point was found by sorting what every member has and taking the middle one. Of four members that is
+    what two of them have."""
+
+    def agreed_point(quorums: Any, points: dict[int, int]) -> int | None:
+        """Of an even number, the higher of the two in the middle."""
+        voters = quorums.voters
+        reached = sorted((points.get(server_id, 0) for server_id in voters), reverse=True)
+        return reached[(len(reached) - 1) // 2] or None
+
+    patches.set(broadcast, "agreed_point", agreed_point)
+
+
+@exhibit(
+    "entries of earlier epochs are committed by counting",
+    origin="Raft (2014): figure 8 of the paper, a bug in many implementations",
+    falls={"I18", "I4", "I14"},
+    seeds_max=50,
+    focus=biased_plans.relay,
+)
+def committed_by_counting(patches: Patches) -> None:
+    """A new leader took an entry of an earlier term for committed once a majority had it. A server with a later term
+    and without the entry could still be elected, and replace it."""
+
+    def own_adopted(self: Leader) -> None:
+        """Its own disk counts before a quorum has adopted the epoch."""
+        original(self)
+        self.broadcast.acked.setdefault(self.core.server_id, self.core.durable[0])
+        _count_all(self)
+
+    def acked(self: Leader, handle: Any, zxid: int) -> str | None:
+        """Counts also while the followers still come in step."""
+        wrong: str | None = take(self, handle, zxid)
+        if wrong is None and self.phase == SYNCING:
+            self.broadcast.acked[handle.server_id] = handle.acked_zxid
+            _count_all(self)
+        return wrong
+
+    original = patches.set(Leader, "_own_adopted", own_adopted)
+    take = patches.set(Leader, "_acked", acked)
+
+
+def _count_all(leader: Leader) -> None:
+    core = leader.core
+    zxid = min(leader.broadcast.agreed_zxid(), core.durable[0])
+    point = core.history.end_at_or_before(zxid)
+    if point is not None:
+        core.commit_to(point[0])
+
+
+# --- clients --------------------------------------------------------------------------------------
+
+
+@exhibit(
+    "an answer goes to another request",
+    origin="ZooKeeper 1863",
+    falls={"answer order", "survival", "writes", "at most once", "request order", "multi"},
+    seeds_max=50,
+    is_bare=False,
+    focus=biased_plans.crowded,
+)
+def answers_exchanged(patches: Patches) -> None:
+    """Requests that were committed were matched to those that waited by their order, and two orders could differ. A
+    client got the answer that was meant for another one."""
+
+    def claim(self: Learning, txns: Any, claims: tuple[Any, ...]) -> list[Proposal]:
+        """Two neighbours of one opcode exchange tickets, where their conversations have nothing else here."""
+        waiting = [self._forwarded[ticket] for _, ticket, _, _ in claims]
+        asking = [proposal.conversation for proposal in waiting]
+        for index, (one, other) in enumerate(pairwise(waiting)):
+            is_alone = asking.count(one.conversation) == asking.count(other.conversation) == 1
+            if one.opcode == other.opcode and is_alone:
+                first, second = claims[index], claims[index + 1]
+                exchanged = (first[0], second[1], *first[2:]), (second[0], first[1], *second[2:])
+                claims = (*claims[:index], *exchanged, *claims[index + 2 :])
+                break
+        proposals: list[Proposal] = original(self, txns, claims)
+        return proposals
+
+    original = patches.set(Learning, "claim", claim)
+
+
+@exhibit(
+    "a request that was under way is sent again",
+    origin="jetcd 1444 (2025), found by Jepsen as etcd 14890",
+    falls={"at most once"},
+    seeds_max=20,
+    is_bare=False,
+)
+def carried_out_twice(patches: Patches) -> None:
+    """When an answer was slow, the request was sent once more behind the client's back. Both were carried out, though
+    it had asked for one."""
+    patches.set(quick, "passes", None)  # They would forward most sets themselves.
+
+    def forward(self: Learning, conversation: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+        """Some sets of data go twice; for the second answer nobody waits."""
+        proposal: Proposal = original(self, conversation, session_id, xid, opcode, body)
+        if opcode == Opcode.SET_DATA and self._ticket % 16 == 0:
+            self._ticket += 1
+            self._forwarded[self._ticket] = Proposal(UNKNOWN_TXN, None, xid, opcode, 0)
+            again = Forward(FORWARD, self._ticket, session_id, xid, opcode, body, conversation.identities, 0)
+            self._ensemble.relay(self._link, again)
+        return proposal
+
+    original = patches.set(Learning, "_forward", forward)
+
+
+# --- releases -------------------------------------------------------------------------------------
+
+
+@exhibit(
+    "an ensemble returns to what the release before reads, but not its tree",
+    origin="downgrades that lower a number and rewrite nothing",
+    falls={"V3"},
+    seeds_max=20,
+    is_bare=False,
+    focus=biased_plans.ordered_back,
+)
+def lowered_in_name(patches: Patches) -> None:
+    """The order was carried out at once. There were queues whose numbers had gone on below zero, and the servers of the
+    release before could not count on."""
+
+    patches.set(Reconfiguration, "_has_overflowed", lambda self: False)
+    patches.set(Reconfiguration, "hindrances", lambda self: ())
+
+
+@exhibit(
+    "a disk forgets what its log has of deleted queues",
+    origin="downgrades that look at the present only",
+    falls={"V3"},
+    seeds_max=20,
+    is_bare=False,
+    focus=biased_plans.ordered_back,
+)
+def past_forgotten(patches: Patches) -> None:
+    """The queue that hindered the order was deleted, and no znode had such a number any more. But the log had, and a
+    server of the release before began with its log."""
+
+    note_version = StateMachine._note_version
+
+    def forget(self: StateMachine) -> None:
+        note_version(self)
+        self.effects = [GoOver(one.version) if isinstance(one, GoOver) else one for one in self.effects]
+
+    patches.set(StateMachine, "_note_version", forget)
+
+
+EXHIBITS = (
+    refuses_to_boot,
+    counts_by_old_members,
+    looks_at_the_old_place,
+    adopted_too_early,
+    snapshot_in_memory,
+    snapshot_beyond_the_commit,
+    fuzzy_snapshot,
+    index_ahead_of_the_state,
+    empty_disk_votes,
+    half_commits,
+    committed_by_counting,
+    answers_exchanged,
+    carried_out_twice,
+    lowered_in_name,
+    past_forgotten,
+)

@@ -1,0 +1,157 @@
+"""Programs that change a subtree, programs that mirror it, and the judge who knows each state that it has had."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+import trio
+
+from tools.sim.recipes.program import UNANSWERED, Program, ProgramStage
+from zkstore.client import Client
+from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
+from zkstore.errors import NoChildrenForEphemeralsError, NodeExistsError, NoNodeError, NotEmptyError
+from zkstore.model import record as records
+from zkstore.model.paths import is_at_or_below
+from zkstore.model.txns import Txn, paths_of
+from zkstore.wire.mirror import PROBE
+
+Versions: TypeAlias = dict[str, tuple[bytes | None, int, int]]
+"""What changes tell of each znode: its data, czxid and mzxid."""
+
+_TOP: Final = "/services"
+_PATHS: Final = tuple(_TOP + below for below in ("", "/a", "/b", "/c", "/a/x", "/a/y"))
+_WRITERS: Final = 2
+_REFUSED: Final = (NoNodeError, NodeExistsError, NotEmptyError, NoChildrenForEphemeralsError)
+
+
+def versions_of(znodes: Mapping[str, Znode]) -> Versions:
+    """See `Versions`."""
+    return {path: (data, stat.czxid, stat.mzxid) for path, (data, stat) in znodes.items()}
+
+
+class MirroredSubtree:
+    """A `Cast`: writers and mirrors of one subtree."""
+
+    def __init__(self, stage: ProgramStage) -> None:
+        self.stage = stage
+        self._writers = [SubtreeWriter(stage, f"writer{number}") for number in range(_WRITERS)]
+        mirrors = [Mirrorer(self, number) for number in range(max(1, stage.case.clients - _WRITERS + 1))]
+        self.programs: list[Program] = [*self._writers, *mirrors]
+        self._zxids = [-1]
+        self._states: list[dict[str, Znode]] = [{}]
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the writers have finished."""
+        return all(writer.has_finished for writer in self._writers)
+
+    def at(self, zxid: int) -> dict[str, Znode]:
+        """The subtree as of that moment."""
+        return self._states[bisect_right(self._zxids, zxid) - 1]
+
+    def changed_before(self, zxid: int) -> int:
+        """The zxid of the last change before that one."""
+        return self._zxids[bisect_right(self._zxids, zxid - 1) - 1]
+
+    def committed(self, zxid: int, txn: Txn) -> None:
+        """See `Cast`, also for what follows."""
+        if any(is_at_or_below(path, _TOP.encode()) for path in paths_of(txn)):
+            self.stage.tell(f"{type(txn).__name__} of {b', '.join(paths_of(txn)).decode()} at {zxid:#x}")
+            found = {path: self.stage.tree.records.get(path.encode()) for path in _PATHS}
+            self._zxids.append(zxid)
+            self._states.append(
+                {path: Znode(records.data_of(each), records.stat_of(each)) for path, each in found.items() if each}
+            )
+
+    def loose_ends(self) -> Iterator[tuple[str, str]]:
+        for program in self.programs:
+            if not program.has_finished:
+                yield "turn at last", f"{program.name} has not caught up"
+            elif tasks := program.recipe_tasks():
+                yield "nothing left", f"{program.name} has finished, and still has the tasks {tasks}"
+
+
+class SubtreeWriter(Program):
+    """Creates, sets and deletes a few znodes, and often makes one anew."""
+
+    async def work(self, client: Client) -> None:
+        """See `Program`."""
+        while not self.stage.is_resting:
+            await self.think()
+            with suppress(*_REFUSED, *UNANSWERED):
+                await self._write(client)
+
+    async def _write(self, client: Client) -> None:
+        random = self.random
+        path, data, chance = random.choice(_PATHS), random.randbytes(2).hex().encode(), random.random()
+        if await client.exists(path) is None:
+            await client.ensure_path(path.rpartition("/")[0] or "/")
+            await client.create(path, data, ephemeral=chance < 0.2 and path != _TOP)
+        elif chance < 0.35:
+            await client.set(path, data)
+        elif chance < 0.7:
+            await client.transaction().delete(path).create(path, data).commit()
+        else:
+            await client.delete(path)
+
+
+class Mirrorer(Program):
+    """Keeps a mirror and reads its changes. Every second one is told that its servers have no streams, as Apache's."""
+
+    def __init__(self, subtree: MirroredSubtree, number: int) -> None:
+        super().__init__(subtree.stage, f"mirror{number}")
+        self._subtree = subtree
+        self._has_streams = number % 2 == 0
+        if not self._has_streams:
+            self.uplink.rewrite = lambda data: data.replace(PROBE, b"/".ljust(len(PROBE), b"x"))
+
+    async def work(self, client: Client) -> None:
+        """See `Program`."""
+        while True:
+            with self.cancelled_at_any_step(0.4):
+                async with client.mirror(_TOP) as mirror, trio.open_nursery() as nursery:
+                    told: Versions = {}
+                    nursery.start_soon(self._read, mirror, told)
+                    await self._look_on(mirror, told)
+                    nursery.cancel_scope.cancel()
+                return
+
+    async def _look_on(self, mirror: Mirror, told: Versions) -> None:
+        """Return once the writers have finished, and both the mirror and its reader have all that they wrote."""
+        stage, zxid = self.stage, mirror.zxid
+        while True:
+            await self.think()
+            if not stage.is_calm and self.random.random() < 0.1:
+                zxid = max(zxid, self._subtree.changed_before(stage.tree.zxid + 1))
+                await mirror.sync()
+            stage.check("true copy", mirror.zxid >= zxid, f"{self.name} is as of {mirror.zxid:#x}, before {zxid:#x}")
+            zxid, has = mirror.zxid, mirror.snapshot()
+            if mirror.is_of_one_moment:
+                was = self._subtree.at(zxid)
+                stage.check("true copy", has == was, f"{self.name} has {has} as of {zxid:#x}, and it was {was}")
+            if self._subtree.is_final and has == self._subtree.at(stage.tree.zxid) and told == versions_of(has):
+                return
+
+    async def _read(self, mirror: Mirror, told: Versions) -> None:
+        subtree, zxid = self._subtree, mirror.zxid
+        async for change in mirror.changes():
+            self.stage.counts["exact changes" if change.is_exact else "changes found by comparing"] += 1
+            self.stage.tell(f"{self.name}: {change.path} {change.kind.value} at {change.zxid:#x}")
+            self._check(change, change.zxid >= zxid, "goes back in time")
+            self._check(change, (change.path in told) != (change.kind is ChangeKind.CREATED), "does not fit")
+            if mirror.is_exact and not change.is_initial:
+                self._check(change, subtree.changed_before(change.zxid) <= zxid, "comes after one that was left out")
+            zxid, before = change.zxid, told.pop(change.path, None)
+            if change.kind is not ChangeKind.DELETED:
+                told |= versions_of({change.path: change.znode})
+                self._check(change, told[change.path] != before, "was told before")
+            if change.is_last and self._has_streams:
+                self._check(change, told == versions_of(subtree.at(zxid)), f"leads to {told}, which never was")
+
+    def _check(self, change: Change, holds: bool, flaw: str) -> None:
+        text = f"{self.name}: {change.path} {change.kind.value} at {change.zxid:#x} {flaw}"
+        self.stage.check("each change once", holds, text)

@@ -1,0 +1,300 @@
+"""What all programs share: the stage that they see, a real client, and the faults that strike one program."""
+
+from __future__ import annotations
+
+import logging
+import math
+import uuid
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from random import Random
+from typing import Final, Protocol
+from unittest import mock
+
+import trio
+
+from tools.harness.plans.case import Case
+from tools.harness.plans.faults import Fault, Partition
+from tools.sim.recipes.dialer import Uplink, connect_string
+from tools.sim.recipes.process import SimulatedProcess
+from tools.sim.world.client_network import Doors
+from tools.sim.world.clock import Agenda
+from zkstore.client import Client, connect, loops
+from zkstore.client.loops.trio_loop import TrioLoop
+from zkstore.errors import (
+    ConnectionLossError,
+    SessionExpiredError,
+    SessionLostError,
+    SessionMovedError,
+    SystemFailureError,
+)
+from zkstore.model.tree import Tree
+from zkstore.model.txns import Txn
+from zkstore.wire.opcodes import Opcode
+
+UNANSWERED: Final = (ConnectionLossError, SessionLostError, SessionExpiredError, SessionMovedError, SystemFailureError)
+"""How a plain request may fail while there are faults."""
+
+STOPPED: Final = "stopped process"
+ASLEEP: Final = "sleeping machine"
+CUT_OFF: Final = "client cut off"
+SERVER_CUT_OFF: Final = "client's server cut off"
+LOST_ANSWER: Final = "lost answer"
+CANCELLATION: Final = "cancellation"
+FAULTS: Final = (STOPPED, ASLEEP, CUT_OFF, SERVER_CUT_OFF, LOST_ANSWER, CANCELLATION)
+
+_TIMEOUTS_MS: Final = (1_500, 3_000)
+_CONNECT_MS_MAX: Final = 600_000
+_STEPS_MAX: Final = 60
+_BETWEEN_FAULTS_US: Final = 6_000_000
+_TIMEOUTS_LONG: Final = (0.2, 0.75, 1.0, 1.8)
+"""How long a fault lasts, in session timeouts."""
+_LOST_ANSWERS: Final = (0.02, 0.05, 0.15)
+_WRITES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.DELETE, Opcode.MULTI})
+
+
+class ProgramStage(Protocol):
+    """The world as programs and their judges see it.
+
+    Attributes:
+        tree: as of the last txn that any server has committed.
+        is_calm: the faults have ended.
+        is_resting: the servers serve again, and programs finish what they do.
+    """
+
+    case: Case
+    agenda: Agenda
+    doors: Doors
+    tree: Tree
+    counts: Counter[str]
+    is_calm: bool
+    is_resting: bool
+
+    def check(self, rule: str, holds: bool, text: str) -> None:
+        """Count a look at a rule of `RECIPE_RULES`; `text` says what is wrong unless it `holds`."""
+
+    def strike_now(self, fault: Fault) -> None:
+        """Bring about a fault of the servers that the plan does not have, unless the faults have ended."""
+
+    def tell(self, text: str) -> None:
+        """Add a line to the trace."""
+
+
+class Cast(Protocol):
+    """The programs of one run, and their judge."""
+
+    programs: list[Program]
+
+    def committed(self, zxid: int, txn: Txn) -> None:
+        """The stage's tree has just taken this txn."""
+
+    def loose_ends(self) -> Iterator[tuple[str, str]]:
+        """The rules that do not hold yet, each with its reason. Some time after the faults, there must be none."""
+
+
+class Program:
+    """One process with one client. It works until the stage rests, and keeps its session until it is told to leave."""
+
+    def __init__(self, stage: ProgramStage, name: str) -> None:
+        self.stage = stage
+        self.name = name
+        self.random = Random(f"program {stage.case.seed} {name}")
+        self.timeout_ms = self.random.choice(_TIMEOUTS_MS)
+        self.process = SimulatedProcess(stage.agenda, Random(self.random.getrandbits(64)), self._main)
+        self.uplink = Uplink(stage.doors, self.process, self)
+        self.client: Client | None = None
+        self.has_finished = False
+        self._faults = Random(self.random.getrandbits(64))
+        self._lost_answers = self._faults.choice(_LOST_ANSWERS)
+        self._standstills_told = 0
+        self._naps: list[trio.CancelScope] = []
+        self._leaves = trio.Event()
+
+    async def work(self, client: Client) -> None:
+        """Use the client until the stage rests."""
+        raise NotImplementedError
+
+    def start(self) -> None:
+        """Start the process, and its faults."""
+        self.process.start()
+        self._plan_fault()
+
+    def leave(self) -> None:
+        """Close the client and end."""
+        self.process.post(self._leaves.set)
+
+    @property
+    def stood_still_lately(self) -> bool:
+        """Whether it is paused, or its timers may still be late from a sleep."""
+        return self.process.is_paused or self.stage.agenda.now_us - self.process.ran_since_us < self.timeout_ms * 1000
+
+    async def think(self) -> None:
+        """Do nothing for a while."""
+        await trio.sleep(self.random.expovariate(1e6 / self.stage.case.think_us))
+
+    async def nap(self, seconds: float) -> None:
+        """Sleep, but no longer than a pause lasts: work that a pause interrupts goes on before any server is heard."""
+        with trio.move_on_after(seconds) as scope:
+            self._naps.append(scope)
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._naps.remove(scope)
+
+    async def _main(self) -> None:
+        async with connect(
+            connect_string(self.stage.case.voters),
+            timeout_ms=self.timeout_ms,
+            connect_timeout_ms=_CONNECT_MS_MAX,
+            renew_session=True,
+            dial=self.uplink.dial,
+            rng=Random(self.random.getrandbits(64)),
+        ) as self.client:
+            await self.work(self.client)
+            self.has_finished = True
+            await self._leaves.wait()
+
+    def logged(self, record: logging.LogRecord) -> None:
+        """Its client has written to the log."""
+        text = f"{self.name} logs: {logging.Formatter().format(record)}"
+        self.stage.tell(text)
+        self._standstills_told += "stood still" in text
+        self.stage.check("no crash", record.levelno < logging.ERROR, text)
+
+    def recipe_tasks(self) -> list[str]:
+        """The names of the tasks that are inside a recipe's code."""
+        with self.process.entered():
+            root = trio.lowlevel.current_root_task()
+        tasks, names = [root] if root else [], []
+        while tasks:
+            task = tasks.pop()
+            tasks += [child for nursery in task.child_nurseries for child in nursery.child_tasks]
+            if any(".client.recipes" in frame.f_globals["__name__"] for frame, _ in task.iter_await_frames()):
+                names.append(task.name)
+        return sorted(names)
+
+    # --- the uplink's tap -------------------------------------------------------------------------
+
+    def sent(self, data: bytes) -> bool:
+        """See `Tap`, also for what follows."""
+        opcodes = opcodes_of(data)
+        self.stage.counts["requests"] += len(opcodes)
+        is_lost = not _WRITES.isdisjoint(opcodes) and self._faults.random() < self._lost_answers
+        return is_lost and self._strikes(LOST_ANSWER)
+
+    def received(self, data: bytes) -> None: ...
+
+    # --- faults -----------------------------------------------------------------------------------
+
+    @contextmanager
+    def cancelled_at_any_step(self, chance: float) -> Iterator[None]:
+        """With that chance, cancel the block after a random number of the scheduler's steps."""
+        is_inside = True
+
+        def cancel() -> None:
+            if is_inside and self._strikes(CANCELLATION):
+                scope.cancel()
+
+        with trio.CancelScope() as scope:
+            if self._faults.random() < chance:
+                self.process.after_steps(self._faults.randint(1, _STEPS_MAX), cancel)
+            try:
+                yield
+            finally:
+                is_inside = False
+
+    def _strikes(self, fault: str) -> bool:
+        if self.stage.is_calm or fault not in self.stage.case.program_faults:
+            return False
+        self.stage.counts[fault] += 1
+        self.stage.tell(f"FAULT {self.name}: {fault}")
+        return True
+
+    def _plan_fault(self) -> None:
+        if not self.stage.is_calm:
+            self.stage.agenda.call_in(round(self._faults.expovariate(1 / _BETWEEN_FAULTS_US)), self._strike_and_plan)
+
+    def _strike_and_plan(self) -> None:
+        self.strike_soon()
+        self._plan_fault()
+
+    def strike_soon(self) -> None:
+        """Let a fault strike this program within a few of its steps."""
+        random = self._faults
+        for_us = math.ceil(self.timeout_ms * 1000 * random.choice(_TIMEOUTS_LONG) * random.uniform(0.8, 1.2))
+        faults = {
+            STOPPED: partial(self._pause, for_us, is_sleep=False),
+            ASLEEP: partial(self._pause, for_us, is_sleep=True),
+            CUT_OFF: partial(self._cut_off, for_us),
+            SERVER_CUT_OFF: partial(self._cut_off_server, for_us),
+        }
+        if planned := [faults[name] for name in self.stage.case.program_faults if name in faults]:
+            self.process.after_steps(random.randint(1, _STEPS_MAX // 4), random.choice(planned))
+
+    def _pause(self, for_us: int, *, is_sleep: bool) -> None:
+        if not self.process.is_paused and self._strikes(ASLEEP if is_sleep else STOPPED):
+            self.process.pause(for_us, is_sleep=is_sleep)
+            for nap in self._naps:
+                self.process.post(nap.cancel)
+            if not is_sleep and for_us > self.timeout_ms * 1000 and self.client and self.client.state.is_connected:
+                self.stage.agenda.call_in(for_us, self._expect_warning, self._standstills_told)
+
+    def _expect_warning(self, told_before: int) -> None:
+        if not self.process.is_paused and not self.has_finished:
+            is_told = self._standstills_told > told_before
+            self.stage.check("standstill told", is_told, f"{self.name} has lost its session without a word")
+
+    def _cut_off(self, for_us: int) -> None:
+        if self._strikes(CUT_OFF):
+            self.uplink.go_down()
+            self.stage.agenda.call_in(for_us, self.uplink.come_up)
+
+    def _cut_off_server(self, for_us: int) -> None:
+        """The client still reaches its server, but that reaches no other."""
+        if self.uplink.streams and self._strikes(SERVER_CUT_OFF):
+            server_id = self.uplink.streams[-1].server_id
+            self.stage.strike_now(Partition(self.stage.agenda.now_us // 1000, for_us // 1000, (server_id,)))
+
+
+@contextmanager
+def simulated_system(programs: list[Program]) -> Iterator[None]:
+    """Give clients their process's clock and random numbers, and show each program what its client logs."""
+
+    def loop() -> TrioLoop:
+        made = TrioLoop(loops.clock_s)
+        made.now = current().process.time_since_boot
+        return made
+
+    def current() -> Program:
+        return next(program for program in programs if program.process is SimulatedProcess.current)
+
+    def guid() -> uuid.UUID:
+        return uuid.UUID(int=current().process.random.getrandbits(128), version=4)
+
+    class ToProgram(logging.Handler):
+        """A handler also gets the records of the loggers below its own."""
+
+        def emit(self, record: logging.LogRecord) -> None:
+            current().logged(record)
+
+    with (
+        mock.patch.object(loops, "current", loop),
+        mock.patch.object(uuid, "uuid4", guid),
+        mock.patch.multiple(logging.getLogger("zkstore.client"), handlers=[ToProgram()], propagate=False),
+    ):
+        yield
+
+
+def frames_of(data: bytes) -> Iterator[bytes]:
+    """The payloads in these bytes. The simulated network never splits a frame."""
+    while data:
+        end = 4 + int.from_bytes(data[:4])
+        yield data[4:end]
+        data = data[end:]
+
+
+def opcodes_of(data: bytes) -> list[int]:
+    """The opcodes of the requests in these bytes. A handshake, which has 0 for an xid, has none."""
+    return [int.from_bytes(frame[4:8], signed=True) for frame in frames_of(data) if any(frame[:4])]

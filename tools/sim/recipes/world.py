@@ -1,0 +1,184 @@
+"""The world with real clients: three servers and their faults, and programs that all use one recipe.
+
+A run has three parts: work under faults; the time until the servers serve again; and rest, in which every program must
+finish what it began, and nothing of it may stay.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from tools.harness.checkers.verdict import RECIPE_RULES
+from tools.harness.plans import faults as fx
+from tools.harness.plans import plan as planning
+from tools.harness.plans.case import Case
+from tools.sim.recipes.locks import Contest
+from tools.sim.recipes.mirrors import MirroredSubtree
+from tools.sim.recipes.program import FAULTS, Cast, simulated_system
+from tools.sim.world.history_reads import SimulatedFiles
+from tools.sim.world.host import SimulatedHost
+from tools.sim.world.member_host import MemberHost
+from tools.sim.world.node import Node
+from tools.sim.world.with_clients import ServingWorld, first_tree
+from tools.sim.world.world import World
+from zkstore.model import apply
+from zkstore.replica.mirrors import Feed
+
+CASTS: Final[dict[str, Callable[[ProgramWorld], Cast]]] = {
+    "lock": Contest,
+    "read-write lock": Contest,
+    "semaphore": Contest,
+    "election": Contest,
+    "mirror": MirroredSubtree,
+}
+
+_VOTERS: Final = (1, 2, 3)
+_RECALL_US: Final = 20_000
+_LOOK_US: Final = 250_000
+_SETTLE_US_MAX: Final = 20_000_000
+_LAST_NUMBER: Final = 2**31 - 1
+
+
+def make(seed: int) -> Case:
+    """The case of a seed: the servers' faults of any plan, but for changes of members, and some more for clients."""
+    case = planning.make(seed, len(_VOTERS), is_bare=True)
+    random = Random(f"programs of case {seed}")
+    faults = [fault for fault in case.faults if not isinstance(fault, fx.Reconfigure | fx.NewLines | fx.Move)]
+    if random.random() < 0.3:
+        faults.clear()  # Servers that stay up give more turns for the programs' own faults to strike.
+    for _ in range(random.randrange(4)):
+        at_ms, for_ms, server = random.randrange(case.calm_ms), random.randrange(500, 5_000), random.choice(_VOTERS)
+        cut, blocked = fx.ClientsCut(at_ms, server, 500), fx.ClientsBlocked(at_ms, server, for_ms)
+        faults.append(random.choice((cut, blocked, fx.Partition(at_ms, for_ms, (server,)))))
+    return replace(
+        case,
+        recipe=list(CASTS)[seed % len(CASTS)],
+        program_faults=tuple(fault for fault in FAULTS if random.random() < 0.6),
+        clients=random.choice((3, 4, 5)),
+        think_us=random.choice((100_000, 300_000)),
+        children_created=random.choice((0, 0, _LAST_NUMBER - random.randrange(20))),
+        # With the higher limit, a server that is cut off answers pings for longer than a session lasts.
+        sync_limit=random.choice((5, 20)),
+        # After 2147483647 comes -2147483648 once an ensemble has gone over to the later version, and 0 before that.
+        go_over_ms=random.choice((0, 100)),
+        faults=tuple(sorted(faults, key=lambda fault: fault.at_ms)),
+        drifts_ppm=case.drifts_ppm[: len(_VOTERS)],
+        observers=(),
+        spares=(),
+        asks=(),
+        is_grouped=False,
+        weights=(),
+        loses_servers=False,
+    )
+
+
+class ProgramWorld(ServingWorld):
+    """See the module; it is the programs' `Stage`.
+
+    Attributes:
+        checks: how often each rule of `RECIPE_RULES` was looked at.
+    """
+
+    def __init__(self, case: Case, *, with_trace: bool = False) -> None:
+        super().__init__(replace(case, clients=0), with_trace=with_trace)
+        self.case = case
+        self.tree = first_tree(case.children_created)
+        self.checks: Counter[str] = Counter()
+        self.is_resting = False
+        self._txns_count = 0
+        self.cast = CASTS[case.recipe](self)
+        for program in self.cast.programs:
+            self.agenda.call_in(program.random.randrange(500_000), program.start)
+
+    def check(self, rule: str, holds: bool, text: str) -> None:
+        """See `Stage`, also for what follows."""
+        assert rule in RECIPE_RULES, f"there is no rule {rule!r}"
+        self.checks[rule] += 1
+        if not holds:
+            self.tell(f"VIOLATED {rule}")
+            self.observer.violate(rule, 0, self.tree.zxid, text)
+
+    def strike_now(self, fault: fx.Fault) -> None:
+        self.agenda.call_in(0, self._strike, fault)
+
+    def tell(self, text: str) -> None:
+        self.trace.event(self.agenda.now_us, 0, 0, text.encode())
+        if self.trace.is_on:
+            self.trace.line(self.agenda.now_us, 0, text)
+
+    def make_host(self, node: Node) -> SimulatedHost:
+        """See `World`. It reads what mirrors have missed from its log, which takes a while."""
+        host, life = super().make_host(node), node.life
+        assert isinstance(host, MemberHost), "servers with clients are whole"
+        replica, files = host.replica, SimulatedFiles(node.disk, self._recollection)
+
+        def recall(feed: Feed) -> None:
+            if feed.is_open and feed.gap is not None:
+                piece = files.next_piece(feed.gap, replica)
+                self.counts["mirrors resumed from the log"] += piece is not None
+                replica.mirrors.recalled(feed, piece)
+
+        replica.mirrors.recall = lambda feed: self.agenda.call_in(_RECALL_US, node.post, life, recall, feed)
+        return host
+
+    def is_told(self, message: object) -> bool:
+        """See `World`. What servers say to each other would bury what programs do."""
+        return False
+
+    def run(self) -> None:
+        """See `World`."""
+        with simulated_system(self.cast.programs):
+            self._run()
+
+    def _run(self) -> None:
+        try:
+            World.run(self)
+            self.is_resting = True
+            self._settle(lambda: list(self.cast.loose_ends()))
+            for program in self.cast.programs:
+                program.leave()
+            self._settle(self._unclosed)
+        finally:
+            violations = list(self.observer.violations)
+            for program in self.cast.programs:
+                program.process.dispose()
+            self.observer.violations[:] = violations  # Disposal breaks all rules: the world stands still for it.
+
+    def _is_done(self) -> bool:
+        """The agenda asks after each step, so the tree follows the commits at once."""
+        return self._has_failed() or super()._is_done()
+
+    def _has_failed(self) -> bool:
+        txns = self.history.txns
+        while self._txns_count < len(txns):
+            zxid, txn = txns[self._txns_count]
+            self._txns_count += 1
+            apply.apply_segment(self.tree, zxid, [txn])
+            self.cast.committed(zxid, txn)
+        for program in self.cast.programs:
+            if program.process.error is not None:
+                text = "".join(traceback.format_exception(program.process.error, limit=-6))
+                self.check("no crash", False, f"{program.name} has ended with\n{text}")
+        return bool(self.observer.violations)
+
+    def _settle(self, loose_ends: Callable[[], list[tuple[str, str]]]) -> None:
+        """Go on until there are no loose ends; those that outlast the wait are violations."""
+        until_us = self.agenda.now_us + _SETTLE_US_MAX
+        while not self.observer.violations and loose_ends() and self.agenda.now_us < until_us:
+            self.agenda.run(self.agenda.now_us + _LOOK_US, self._has_failed)
+        if not self.observer.violations:
+            self.checks.update(("turn at last", "nothing left"))
+            for rule, text in loose_ends():
+                self.check(rule, False, text)
+
+    def _unclosed(self) -> list[tuple[str, str]]:
+        return [
+            ("nothing left", f"{program.name} has closed its client, and a task or a connection stays")
+            for program in self.cast.programs
+            if not program.process.is_done or program.uplink.streams
+        ]

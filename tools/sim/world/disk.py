@@ -1,0 +1,399 @@
+"""A simulated disk: what is on it, what is on its way there, and what may be left of that after a crash.
+
+It promises what the server's own storage does (`storage.log`, `storage.checkpoint`), and not a bit more:
+
+- Effects are carried out in the order in which they were asked for; appends that wait together become one write.
+- A crash leaves some first part of the write that is under way: of joined appends any number of the first, never half
+  of one, for recovery drops what was torn. A fact, a cut and an install happen in one step, or not at all. Nothing of
+  what was queued after is there.
+- What is on disk may be there before anybody was told, and the crash may come between the two.
+- A snapshot that was arriving lies beside what there was before, and is forgotten.
+- A full disk refuses, and is as before. A failing disk may have done what it says that it has not; its server must
+  start again before it may trust it.
+- Bits may rot. Segments are kept as bytes and decoded by the production code, which must see it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from dataclasses import dataclass
+from random import Random
+from typing import Any, Final, NamedTuple, Protocol
+
+from tools.sim.world.clock import Agenda
+from zkstore.errors import DamageError
+from zkstore.wire import segment as segments_
+from zkstore.wire.messages import ENROLLED, FRESH
+from zkstore.wire.segment import Segment
+from zkstore.wire.versions import FIRST
+from zkstore.zab.effects import (
+    Adopt,
+    Append,
+    Belong,
+    Cut,
+    DiskEffect,
+    GoOver,
+    Install,
+    InstallBegin,
+    InstallRows,
+    Promise,
+)
+from zkstore.zab.log_reader import BEGINNING, Point
+
+_JOINED_MAX: Final = 64
+_TOLD_US_MAX: Final = 200
+
+Sessions = tuple[tuple[int, int, bytes], ...]
+Row = tuple[bytes, bytes]
+
+
+class CheckpointImage(NamedTuple):
+    """A whole state as a checkpoint holds it. `content` is the owner's and is never changed."""
+
+    zxid: int
+    crc: int
+    digest: int
+    content: Any
+
+
+class Images(Protocol):
+    """What a state looks like, which the disk does not know."""
+
+    def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
+        """The image that arrived rows make; None if it does not have that digest."""
+
+
+@dataclass(slots=True)
+class DiskPace:
+    """How quick a disk is just now; `stalled_until_us` and what else is wrong with it, faults set."""
+
+    write_us: int
+    jitter_us: int
+    byte_ns: int = 20
+    factor: int = 1
+    stalled_until_us: int = 0
+    is_full: bool = False
+    is_failing: bool = False
+
+
+class SimulatedLog:
+    """The durable chain of segments: a `zab.log_reader.SegmentChain`."""
+
+    def __init__(self) -> None:
+        self.start: Point = BEGINNING
+        self._segments: list[Segment] = []
+        self._ends: list[int] = []
+        self.rotten: dict[int, bytes] = {}
+
+    @property
+    def end(self) -> Point:
+        """The end of the last segment."""
+        return (self._segments[-1].last_zxid, self._segments[-1].crc) if self._segments else self.start
+
+    def __len__(self) -> int:
+        return len(self._segments)
+
+    def end_at_or_before(self, zxid: int) -> Point | None:
+        """See `History`."""
+        index = bisect_right(self._ends, zxid)
+        if index:
+            return self._segments[index - 1].last_zxid, self._segments[index - 1].crc
+        return self.start if zxid >= self.start[0] else None
+
+    def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
+        """See `History`. Raises DamageError."""
+        found: list[Segment] = []
+        size = 0
+        for index in range(bisect_right(self._ends, after_zxid), len(self._segments)):
+            segment = self._segments[index]
+            size += len(segment.data)
+            if found and size > bytes_max:
+                break
+            found.append(self._checked(segment) if self.rotten else segment)
+        return found
+
+    def holds(self, zxid: int, crc: int) -> bool:
+        """Whether this history contains that end, or begins after it."""
+        return zxid <= self.start[0] or self.end_at_or_before(zxid) == (zxid, crc)
+
+    def all(self) -> list[Segment]:
+        """Everything, decoded from its bytes as at the start of a server. Raises DamageError."""
+        found = []
+        zxid, crc = self.start
+        for segment in self._segments:
+            decoded = segments_.decode(self.rotten.get(segment.last_zxid, segment.data))
+            if (decoded.prev_zxid, decoded.prev_crc) != (zxid, crc):
+                raise DamageError("a segment does not continue the one before it", zxid=decoded.first_zxid)
+            zxid, crc = decoded.last_zxid, decoded.crc
+            found.append(decoded)
+        return found
+
+    def append(self, segment: Segment) -> None:
+        """Put it after the end, where it must fit."""
+        assert (segment.prev_zxid, segment.prev_crc) == self.end, "the log is a chain"
+        self._segments.append(segment)
+        self._ends.append(segment.last_zxid)
+
+    def cut(self, zxid: int) -> list[Segment]:
+        """Remove what ends after `zxid`, which must be an end; what was removed is returned."""
+        point = self.end_at_or_before(zxid)
+        assert point is not None and point[0] == zxid, f"no segment ends at {zxid:#x}"
+        index = bisect_right(self._ends, zxid)
+        removed = self._segments[index:]
+        del self._segments[index:], self._ends[index:]
+        for segment in removed:
+            self.rotten.pop(segment.last_zxid, None)
+        return removed
+
+    def drop_before(self, zxid: int, kept: int) -> None:
+        """Forget the segments that end at or before `zxid` but for the last `kept`, and never the last of all."""
+        index = min(bisect_right(self._ends, zxid) - kept, len(self._segments) - 1)
+        if index > 0:
+            self.start = self._segments[index - 1].last_zxid, self._segments[index - 1].crc
+            for segment in self._segments[:index]:
+                self.rotten.pop(segment.last_zxid, None)
+            del self._segments[:index], self._ends[:index]
+
+    def restart(self, start: Point) -> None:
+        """Drop all; the next segment continues `start`."""
+        self.start = start
+        self._segments, self._ends, self.rotten = [], [], {}
+
+    def rot(self, at: float, bit: int) -> bool:
+        """One bit of a segment, `at` from 0 (the oldest) to 1, turns over. False if there is none."""
+        if not self._segments:
+            return False
+        segment = self._segments[min(int(at * len(self._segments)), len(self._segments) - 1)]
+        data = bytearray(segment.data)
+        bit %= len(data) * 8
+        data[bit // 8] ^= 1 << bit % 8
+        self.rotten[segment.last_zxid] = bytes(data)
+        return True
+
+    def _checked(self, segment: Segment) -> Segment:
+        bad = self.rotten.get(segment.last_zxid)
+        return segment if bad is None else segments_.decode(bad)
+
+
+class DiskOwner(Protocol):
+    """Is told what happens to the disk."""
+
+    def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
+        """`effect` is on disk now, told or not; `removed` is what a cut or an install took away."""
+
+    def disk_done(self, effects: list[DiskEffect]) -> None:
+        """Tell the server that these are on disk."""
+
+    def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
+        """Tell the server that this one and all after it are not."""
+
+
+class SimulatedDisk:
+    """One server's.
+
+    Attributes:
+        promised_epoch, adopted_epoch, ensemble_id, enrolment, log, checkpoint: what is on it.
+        overflowed_zxid: of the last txn in the log that the first release cannot read.
+        ensemble_version: what only this version of zkstore has may be there, too: a release that lacks it looks here.
+        pace: how quick it is, and what is wrong with it.
+        trusted: False once it has failed, until the server starts again.
+    """
+
+    def __init__(self, agenda: Agenda, random: Random, pace: DiskPace, images: Images, owner: DiskOwner) -> None:
+        self.promised_epoch = 0
+        self.adopted_epoch = 0
+        self.ensemble_id: bytes | None = None
+        self.enrolment = FRESH
+        self.log = SimulatedLog()
+        self.checkpoint: CheckpointImage | None = None
+        self.ensemble_version = FIRST
+        self.overflowed_zxid = 0
+        self.pace = pace
+        self.trusted = True
+        self._agenda = agenda
+        self._random = random
+        self._images = images
+        self._owner = owner
+        self._queue: deque[DiskEffect | GoOver] = deque()
+        self._to_note: GoOver | None = None
+        self._writing: list[DiskEffect] = []
+        self._untold: list[DiskEffect] = []
+        self._turn = 0
+        self._told_us = 0
+        self._incoming: tuple[InstallBegin, list[Row]] | None = None
+        self._drafts = 0
+
+    # --- what the server asks for -----------------------------------------------------------------
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether something that was asked for is not done, or was not told."""
+        return bool(self._writing or self._untold)
+
+    def ask(self, effect: DiskEffect | GoOver) -> None:
+        """Carry this out after all that was asked for before. Of a `GoOver` nobody is told."""
+        self._queue.append(effect)
+        if not self._writing:
+            self._begin()
+
+    def go_over(self, version: int, overflowed_zxid: int, *, is_ending: bool = False) -> None:
+        """As `storage.store.Store.go_over`."""
+        overflowed_zxid = max(self.overflowed_zxid, overflowed_zxid)
+        if version == FIRST < self.ensemble_version and overflowed_zxid > self.log.start[0]:
+            if is_ending and self.checkpoint is not None and overflowed_zxid <= self.checkpoint.zxid:
+                self.log.drop_before(overflowed_zxid, 0)
+            else:
+                version = self.ensemble_version
+        self.ensemble_version, self.overflowed_zxid = version, overflowed_zxid if version > FIRST else 0
+
+    def settle(self, image: CheckpointImage, kept: int, ensemble_version: int, overflowed_zxid: int) -> bool:
+        """What a server leaves behind that stops in order; False if the disk takes nothing."""
+        assert not self.is_busy, "something is under way"
+        if self.pace.is_full or self.pace.is_failing:
+            return False
+        if image.zxid:
+            self.checkpoint = image
+            self.log.drop_before(image.zxid, kept)
+        self.go_over(ensemble_version, overflowed_zxid, is_ending=True)
+        return True
+
+    def take_checkpoint(self, image: CheckpointImage, kept: int, lasts_us: int) -> None:
+        """In the background: the image becomes the checkpoint, and of the log before it `kept` segments stay."""
+        turn = self._drafts
+
+        def finish() -> None:
+            """A snapshot installed meanwhile is newer. What a crash interrupts leaves the old one."""
+            if turn == self._drafts and (self.checkpoint is None or self.checkpoint.zxid <= image.zxid):
+                self.checkpoint = image
+                self.log.drop_before(image.zxid, kept)
+
+        if not self.pace.is_full and not self.pace.is_failing:
+            self._agenda.call_in(lasts_us * self.pace.factor, finish)
+
+    def crash(self, part: float) -> None:
+        """The server is gone. Of the write under way, the first `part` (0 to 1) is on disk."""
+        writing, self._writing = self._writing, []
+        self._queue.clear()
+        self._untold.clear()
+        self._turn += 1
+        self._drafts += 1
+        for effect in writing[: round(part * len(writing))]:
+            self._carry_out(effect)
+        self._to_note = None
+        self._incoming = None
+        self.trusted = True
+
+    def wipe(self) -> None:
+        """Nothing is on it any more; its server is down."""
+        assert not self._writing, "nobody wipes the disk of a server that runs"
+        self.promised_epoch = self.adopted_epoch = 0
+        self.ensemble_id, self.enrolment = None, FRESH
+        self.ensemble_version, self.overflowed_zxid = FIRST, 0
+        self.log.restart(BEGINNING)
+        self.checkpoint = None
+
+    # --- inside -----------------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        queue, pace = self._queue, self.pace
+        while queue and isinstance(queue[0], GoOver):
+            self._to_note = queue[0]
+            queue.popleft()
+            if not pace.is_full and not pace.is_failing:
+                self._note_version()
+        writing: list[DiskEffect] = []
+        while queue and len(writing) < _JOINED_MAX and not isinstance(effect := queue[0], GoOver):
+            if writing and not (isinstance(effect, Append) and isinstance(writing[0], Append)):
+                break
+            writing.append(effect)
+            queue.popleft()
+        if not writing:
+            return
+        self._writing = writing
+        size = sum(len(effect.segment.data) for effect in writing if isinstance(effect, Append))
+        lasts_us = (
+            pace.write_us + self._random.randrange(pace.jitter_us + 1) + size * pace.byte_ns // 1000
+        ) * pace.factor
+        self._agenda.call_in(lasts_us, self._end, self._turn)
+
+    def _note_version(self) -> None:
+        """Before anything later is written, as `server.member.disk_tasks.Writer`."""
+        if self._to_note is not None:
+            self.go_over(*self._to_note)
+            self._to_note = None
+
+    def _end(self, turn: int) -> None:
+        if turn != self._turn:
+            return
+        pace = self.pace
+        if self._agenda.now_us < pace.stalled_until_us:
+            self._agenda.call_at(pace.stalled_until_us, self._end, turn)
+            return
+        writing, self._writing = self._writing, []
+        if pace.is_full or pace.is_failing or not self.trusted:
+            self._fail(writing)
+            return
+        for effect in writing:
+            if not self._carry_out(effect):
+                self._turn += 1
+                self._queue.clear()
+                self._owner.disk_failed(effect, False, "a snapshot does not have the digest that it was announced with")
+                return
+        self._untold += writing
+        self._told_us = max(self._told_us, self._agenda.now_us + self._random.randrange(_TOLD_US_MAX))
+        self._agenda.call_at(self._told_us, self._tell, self._turn, writing)
+        self._begin()
+
+    def _tell(self, turn: int, effects: list[DiskEffect]) -> None:
+        if turn == self._turn:
+            del self._untold[: len(effects)]
+            self._owner.disk_done(effects)
+
+    def _fail(self, writing: list[DiskEffect]) -> None:
+        """What was done but not told is told first, for only what follows has failed."""
+        untold, self._untold = self._untold, []
+        self._turn += 1
+        self._queue.clear()
+        if untold:
+            self._owner.disk_done(untold)
+        if not self.pace.is_full:
+            self.trusted = False
+            for effect in writing[: self._random.randrange(len(writing) + 1)]:
+                self._carry_out(effect)
+        self._owner.disk_failed(writing[0], self.pace.is_full, "no space is left" if self.pace.is_full else "I/O error")
+
+    def _carry_out(self, effect: DiskEffect) -> bool:
+        self._note_version()
+        removed: list[Segment] = []
+        if isinstance(effect, Append):
+            self.log.append(effect.segment)
+        elif isinstance(effect, Promise):
+            self.promised_epoch = effect.epoch
+        elif isinstance(effect, Adopt):
+            self.adopted_epoch = effect.epoch
+            self.promised_epoch = max(self.promised_epoch, effect.epoch)
+            if effect.enrols:
+                self.enrolment = ENROLLED
+        elif isinstance(effect, Belong):
+            self.ensemble_id = effect.ensemble_id
+        elif isinstance(effect, Cut):
+            removed = self.log.cut(effect.zxid)
+        elif isinstance(effect, InstallBegin):
+            self._incoming = effect, []
+        elif isinstance(effect, InstallRows):
+            assert self._incoming is not None, "rows of no snapshot"
+            self._incoming[1].extend(effect.rows)
+        else:
+            assert isinstance(effect, Install) and self._incoming is not None, f"{effect!r:.60} is no disk effect"
+            (begin, rows), self._incoming = self._incoming, None
+            assert begin.zxid == effect.zxid, "the snapshot that ends is the one that began"
+            image = self._images.built(begin.zxid, begin.crc, begin.digest, rows, effect.sessions)
+            if image is None:
+                return False
+            self._drafts += 1
+            removed = self.log.cut(self.log.start[0])
+            self.checkpoint = image
+            self.log.restart((image.zxid, image.crc))
+        self._owner.disk_changed(effect, removed)
+        return True

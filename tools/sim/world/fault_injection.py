@@ -1,0 +1,341 @@
+"""How each planned fault is brought about in a world, and how it ends."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Final
+
+from tools.harness.clients.reconfig import regrouped, spec
+from tools.harness.plans import faults as fx
+from tools.harness.plans.faults import CrashAt, Fault
+from tools.sim.world.host import SimulatedHost
+from tools.sim.world.network import Wire
+from tools.sim.world.node import Node, NodeWorld
+from zkstore.errors import ConfigError
+from zkstore.wire.messages import ENROLLED
+from zkstore.zab import reconfiguration
+from zkstore.zab.membership import Member, parse_member
+
+_GHOST_LINK = -1
+
+
+class GhostServer:
+    """A second connection with no server behind it: it repeats a server's first word, hangs, and goes away."""
+
+    is_up = True
+    has_power = True
+    is_choked = False
+
+    def __init__(self, world: NodeWorld, server_id: int, haunted: int, first_word: bytes) -> None:
+        self.server_id = server_id
+        world.ghosts += 1
+        self.life = -world.ghosts  # No life of the server's own has this number.
+        self._world = world
+        self._haunted = haunted
+        self._first_word = first_word
+
+    def haunt(self, for_ms: int) -> None:
+        """Dial, and go away after a while."""
+        network = self._world.network
+        network.dial(self, _GHOST_LINK, self._haunted)
+        self._world.agenda.call_in(for_ms * 1000, network.hang_up, self.server_id, self.life, _GHOST_LINK)
+
+    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+        """Say the first word."""
+        self._world.network.send(self.server_id, self.life, link, self._first_word)
+
+    def gossip_came(self, life: int, data: bytes) -> None:
+        """Nobody listens; nor below."""
+
+    def link_accepted(self, life: int, wire: Wire) -> int:
+        return 1
+
+    def link_came(self, life: int, link: int, data: bytes) -> None: ...
+
+    def link_broke(self, life: int, link: int) -> None: ...
+
+
+_CHECKPOINT_US: Final = 10_000
+
+
+def strike(world: NodeWorld, fault: Fault) -> bool:
+    """Bring the fault about; False if there is nobody whom it could strike."""
+    if isinstance(fault, fx.Partition):
+        return _partition(world, fault)
+    if isinstance(fault, fx.OneWay):
+        pair = (fault.sender, fault.receiver)
+        if pair not in world.network.routes:
+            return False
+        _block(world, [pair], fault.for_ms)
+        return True
+    if isinstance(fault, fx.LossyGossip):
+        return _lossy(world, fault)
+    if isinstance(fault, fx.Move):
+        return _move_servers(world, fault)
+    if isinstance(fault, fx.Roll):
+        return world.roll(fault)
+    node = world.find(fx.LEADER if isinstance(fault, fx.Resign) else fault.server)
+    if node is None:
+        return False
+    if isinstance(fault, fx.Crash | fx.CrashAt | fx.Pause | fx.ClockJump | fx.WipeDisk):
+        return _strike_process(world, node, fault)
+    if isinstance(fault, fx.DiskSlow | fx.DiskStall | fx.DiskFull | fx.DiskFails | fx.BitRot | fx.TakeCheckpoint):
+        return _strike_disk(world, node, fault)
+    if isinstance(fault, fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost):
+        return _strike_links(world, node, fault)
+    if isinstance(fault, fx.Resign):
+        return node.do(_hand_over)
+    if isinstance(fault, fx.ClientsCut | fx.ClientsBlocked):
+        return world.strike_clients(node, fault)
+    if isinstance(fault, fx.Replace):
+        return world.replace_release(node, fault)
+    if isinstance(fault, fx.NewLines):
+        return _new_lines(world, node.server_id, fault)
+    assert isinstance(fault, fx.Reconfigure), f"{fault!r} is no fault"
+    return _reconfigure(world, node, fault)
+
+
+def _strike_process(
+    world: NodeWorld, node: Node, fault: fx.Crash | CrashAt | fx.Pause | fx.ClockJump | fx.WipeDisk
+) -> bool:
+    if isinstance(fault, fx.WipeDisk):
+        if not _can_spare(world, node):
+            return False
+        node.wipe()
+        world.later(fault.down_ms, node.boot)
+        return True
+    if isinstance(fault, fx.ClockJump):
+        node.clock.jump(fault.by_ms)
+        return True
+    if isinstance(fault, CrashAt):
+        node.set_trap(fault)
+        return True
+    if node.host is None:
+        return False
+    if isinstance(fault, fx.Pause):
+        life = node.life
+        node.pause()
+        world.later(fault.for_ms, lambda: node.resume() if node.life == life else None)
+        return True
+    node.crash(fault.part_permille, is_power=fault.is_power)
+    world.later(fault.down_ms, node.boot)
+    return True
+
+
+def _can_spare(world: NodeWorld, node: Node) -> bool:
+    """Whether what a server has promised and acknowledged can be forgotten: a quorum of others has a vote."""
+    others = {
+        other.server_id for other in world.nodes.values() if other is not node and other.disk.enrolment == ENROLLED
+    }
+    configs = [world.observer.config]
+    for host in [other.host for other in world.nodes.values() if other.host is not None]:
+        configs.append(host.peer.config)
+        if host.peer.pending_config is not None:
+            configs.append(host.peer.pending_config)
+    return all(config.has_quorum(others) for config in configs)
+
+
+def lose_servers(world: NodeWorld) -> None:
+    """Switch off for good the servers that have left, and members as long as the others can decide: by the
+    configuration that holds and, where a change is under way, by both."""
+    hosts = [node.host for node in world.nodes.values() if node.host is not None]
+    configs = [world.observer.config]
+    for peer in [host.peer for host in hosts if host.peer.pending_config is not None]:
+        configs += [config for config in (peer.config, peer.pending_config) if config is not None]
+    left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.enrolment == ENROLLED}
+    for server_id in Random(f"losses {world.case.seed}").sample(sorted(world.nodes), len(world.nodes)):
+        if all(config.has_quorum(left - {server_id}) for config in configs):
+            left.discard(server_id)
+            world.nodes[server_id].crash(0)
+            world.nodes[server_id].is_lost = True
+
+
+def _strike_disk(
+    world: NodeWorld,
+    node: Node,
+    fault: fx.DiskSlow | fx.DiskStall | fx.DiskFull | fx.DiskFails | fx.BitRot | fx.TakeCheckpoint,
+) -> bool:
+    pace = node.disk.pace
+    if isinstance(fault, fx.BitRot):
+        return node.disk.log.rot(fault.place_permille / 1000, fault.bit)
+    if isinstance(fault, fx.TakeCheckpoint):
+        return take_checkpoint(node, fault.kept)
+    if isinstance(fault, fx.DiskSlow):
+        pace.factor = fault.factor
+
+        def speed_up() -> None:
+            pace.factor = 1
+
+        world.later(fault.for_ms, speed_up)
+    elif isinstance(fault, fx.DiskStall):
+        pace.stalled_until_us = max(pace.stalled_until_us, world.agenda.now_us + fault.for_ms * 1000)
+    elif isinstance(fault, fx.DiskFull):
+        pace.is_full = True
+
+        def empty() -> None:
+            """The server is told, where it still uses this disk."""
+            pace.is_full = False
+            if node.host is not None and node.disk.trusted:
+                node.post(node.life, node.host.disk_ok)
+
+        world.later(fault.for_ms, empty)
+    else:
+        pace.is_failing = True
+
+        def repair() -> None:
+            """A server whose disk has failed meanwhile is started again."""
+            pace.is_failing = False
+            if not node.disk.trusted:
+                node.crash(0)
+                node.boot()
+
+        world.later(fault.for_ms, repair)
+    return True
+
+
+def take_checkpoint(node: Node, kept: int) -> bool:
+    """Bring a server's checkpoint up to date, if it runs."""
+    host = node.host
+    if host is None or node.is_paused:
+        return False
+    image = host.image()
+    if image.zxid == 0:
+        return False
+    node.disk.take_checkpoint(image, kept, _CHECKPOINT_US)
+    return True
+
+
+def _hand_over(host: SimulatedHost) -> bool:
+    host.peer.hand_over()
+    return True
+
+
+def _reconfigure(world: NodeWorld, node: Node, fault: fx.Reconfigure) -> bool:
+    leader = world.find(fx.LEADER)
+    if leader is None or not _has_arrived(world):
+        return False
+    server_id = node.server_id
+    if fault.role == "leave":
+        return leader.do(lambda host: host.reconfigure(None, str(server_id)))
+    if fault.role == "regroup":
+        new_members = regrouped(world.observer.config, Random(f"groups {fault.at_ms}"))
+        return leader.do(lambda host: host.reconfigure(None, None, new_members))
+    joining = f"server.{server_id}={spec(server_id, is_voter=fault.role == 'voter', site=world.site)}"
+    return leader.do(lambda host: host.reconfigure(joining, None))
+
+
+def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
+    joining = f"server.{server_id}={spec(server_id, is_voter=fault.role == 'voter', site=world.site)}"
+    change = (None, str(server_id)) if fault.role == "leave" else (joining, None)
+    if not _has_arrived(world):
+        return False
+    try:
+        lines = reconfiguration.changed(world.observer.config, *change, version=0)
+    except ConfigError:
+        return False
+
+    site = world.site
+
+    def start_again(node: Node) -> None:
+        if world.site != site:
+            return  # A move of the servers has written other lines since.
+        node.wanted = lines
+        if node.host is not None:
+            node.crash(0)
+            node.boot()
+
+    for number, node in enumerate(world.nodes.values()):
+        world.later(number * fault.gap_ms, partial(start_again, node))
+    return True
+
+
+# --- the network ----------------------------------------------------------------------------------
+
+
+def _partition(world: NodeWorld, fault: fx.Partition) -> bool:
+    inside = {node.server_id for node in map(world.find, fault.servers) if node is not None}
+    outside = [server_id for server_id in world.nodes if server_id not in inside]
+    pairs = [(one, other) for one in sorted(inside) for other in outside]
+    _block(world, pairs + [(other, one) for one, other in pairs], fault.for_ms)
+    return bool(pairs)
+
+
+def _block(world: NodeWorld, pairs: list[tuple[int, int]], for_ms: int) -> None:
+    for pair in pairs:
+        world.network.block(*pair)
+
+    def unblock() -> None:
+        for pair in pairs:
+            world.network.unblock(*pair)
+
+    world.later(for_ms, unblock)
+
+
+def _lossy(world: NodeWorld, fault: fx.LossyGossip) -> bool:
+    def set_all(lossy: float) -> None:
+        for route in world.network.routes.values():
+            route.lossy = lossy
+
+    set_all(fault.permille / 1000)
+    world.later(fault.for_ms, lambda: set_all(0.0))
+    return True
+
+
+def _strike_links(world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost) -> bool:
+    me = node.server_id
+    others = [server_id for server_id in world.nodes if server_id != me]
+    if isinstance(fault, fx.Mute):
+        _block(world, [(me, other) if fault.hears else (other, me) for other in others], fault.for_ms)
+    elif isinstance(fault, fx.Flap):
+        pairs = [(me, other) for other in others] + [(other, me) for other in others]
+        for start_ms in range(0, fault.for_ms, 2 * fault.period_ms):
+            world.later(start_ms, lambda: _block(world, pairs, fault.period_ms))
+    elif isinstance(fault, fx.Reset):
+        return sum([world.network.reset(me, other) for other in others]) > 0
+    elif isinstance(fault, fx.SlowLinks):
+        routes = [route for pair, route in world.network.routes.items() if me in pair]
+
+        def set_all(slow: int) -> None:
+            for route in routes:
+                route.slow = slow
+
+        set_all(fault.factor)
+        world.later(fault.for_ms, lambda: set_all(1))
+    else:
+        if node.join is None:
+            return False
+        GhostServer(world, me, *node.join).haunt(fault.for_ms)
+    return True
+
+
+def _move_servers(world: NodeWorld, fault: fx.Move) -> bool:
+    """Stop all servers, and start them on other machines with copies of their disks and new lines, in any order.
+
+    At each site a server has a machine and a name of its own. A call to the old name reaches nobody.
+    """
+    world.site = f"-{fault.at_ms}"
+    config = world.observer.config
+    for node in world.nodes.values():
+        node.crash(0)
+        others = [member for member in config.members if member.server_id != node.server_id]
+        own = config.by_id.get(node.server_id) or _member_at(node.server_id, is_voter=False, site=world.site)
+        members = sorted((*others, own))
+        moved = (_member_at(one.server_id, is_voter=one.is_voter, site=world.site) for one in members)
+        node.site, node.lines = world.site, replace(config, members=tuple(moved), version=0)
+        node.wanted = node.lines
+    order = Random(f"order {fault.at_ms}").sample(list(world.nodes.values()), len(world.nodes))
+    for number, node in enumerate(order):
+        world.later(number * fault.gap_ms, node.boot)
+    return True
+
+
+def _has_arrived(world: NodeWorld) -> bool:
+    """Whether the members are known to be where they are: what is asked for before would name the old machines."""
+    members = world.observer.config.members
+    return all(member.spec == spec(member.server_id, is_voter=member.is_voter, site=world.site) for member in members)
+
+
+def _member_at(server_id: int, *, is_voter: bool, site: str) -> Member:
+    return parse_member(server_id, spec(server_id, is_voter=is_voter, site=site), "a world's line")

@@ -1,0 +1,119 @@
+"""The past in a simulated server: `server.history` answers, from the run's own history.
+
+All servers apply the same txns, so one record of them does for all. An answer takes its time, until the server's next
+tick, and much may be closed meanwhile.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterator
+from typing import Final, NoReturn, cast
+
+from tools.harness.checkers.history import RunHistory
+from tools.harness.checkers.tree_states import States, TreeState
+from tools.sim.world.disk import SimulatedDisk
+from zkstore.errors import DamageError, StorageError
+from zkstore.model.acl import Acl
+from zkstore.model.record import acl_of
+from zkstore.past import missed
+from zkstore.past.asker import HistoryAsker
+from zkstore.past.files import Files
+from zkstore.replica.mirrors import Gap, Piece
+from zkstore.replica.replica import Replica
+from zkstore.replica.waiting import Lookup
+from zkstore.server.history.reader import HistoryReader, Question, question_of
+from zkstore.wire import segment as segments
+from zkstore.wire.segment import Segment
+
+_SEGMENT_TXNS: Final = 50
+
+
+class Recollection:
+    """What was, from the history of a run: a `reader.HistoryStore`. Nothing is kept before somebody asks."""
+
+    def __init__(self, history: RunHistory) -> None:
+        self._history = history
+        self._states: States | None = None
+        self._learned = 0
+
+    def newest(self, end_zxid: int) -> NoReturn:
+        """See `Memory`, also for what follows."""
+        raise StorageError("nobody asks here how far history reaches")
+
+    def view(self, zxid: int) -> TreeState:
+        if self._states is None:
+            self._states = States(self._history.base)
+        for known, txn in self._history.txns[self._learned :]:
+            self._states.learn(known, txn)
+        self._learned = len(self._history.txns)
+        return self._states.at(zxid)
+
+    def demand_sound(self, view: TreeState) -> None:
+        pass
+
+    def crc_at(self, view: TreeState) -> int:
+        return 0
+
+    def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:
+        txns = self._history.txns
+        start = bisect_right(txns, after_zxid, key=lambda item: item[0])
+        stop = bisect_right(txns, end_zxid, key=lambda item: item[0])
+        while start < stop:
+            first_zxid, end = txns[start][0], start + 1
+            while end < min(stop, start + _SEGMENT_TXNS) and txns[end][0] == first_zxid + end - start:
+                end += 1  # a segment is of one epoch
+            found = [txn for _, txn in txns[start:end]]
+            previous = txns[start - 1][0] if start else 0
+            yield segments.encode(
+                found, prev_zxid=previous, first_zxid=first_zxid, digest_zxid=previous, digest=0, prev_crc=0
+            )
+            start = end
+
+    def close(self) -> None:
+        pass
+
+
+class SimulatedFiles:
+    """As much of `Files` and `PastAcls` as a mirror needs to resume: one server's log, and the run's trees."""
+
+    def __init__(self, disk: SimulatedDisk, recollection: Recollection) -> None:
+        self._disk = disk
+        self._recollection = recollection
+
+    def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
+        """The first part of what a mirror has missed; None if the log cannot give it."""
+        asker = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        try:
+            return missed.next_piece(
+                cast("Files", self), cast("missed.PastAcls", self), gap, asker, replica.tree.records.get
+            )
+        except (StorageError, DamageError):
+            return None
+
+    def segments(self, after_zxid: int, end_zxid: int) -> list[Segment]:
+        """See `Files`."""
+        return [segment for segment in self._disk.log.all() if after_zxid < segment.last_zxid <= end_zxid]
+
+    def before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
+        """See `PastAcls`."""
+        record = self._recollection.view(gap.after_zxid).get(path)
+        assert record is not None, "only the ACLs of znodes that were there are asked for"
+        return acl_of(record)
+
+
+class Remembering:
+    """One server's answers to requests for history, until it dies."""
+
+    def __init__(self, replica: Replica, recollection: Recollection) -> None:
+        self._past = HistoryReader(recollection, lambda: replica.tree)
+        self._waiting: deque[tuple[Lookup, Question]] = deque()
+        replica.remember = lambda recall: self._waiting.append((recall, question_of(replica, recall)))
+
+    def tick(self) -> None:
+        """Answer what waits; the clients' conversations have something to say then."""
+        while self._waiting:
+            recall, question = self._waiting.popleft()
+            if recall.is_wanted:
+                recall.answer(*self._past.answer(question))

@@ -1,0 +1,220 @@
+"""Servers of two releases in one world: which may join which, start on which disk, and catch up when too old.
+
+One release speaks what was released first. The other knows a version more, which the ensemble may go over to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import Any, Final
+
+from tools.harness.checkers.history import RunHistory
+from tools.harness.checkers.mixed_versions import Releases
+from tools.harness.plans import faults as fx
+from tools.sim.world.clock import Clock
+from tools.sim.world.host import SimulatedHost
+from tools.sim.world.member_host import MemberHost, ServingNode
+from tools.sim.world.network import Wire
+from tools.sim.world.node import LIFE, NodeWorld
+from zkstore.net.peers.frames import LINK
+from zkstore.net.peers.greeting import Greeting
+from zkstore.wire.segment import Segment
+from zkstore.wire.versions import ABLE, SPOKEN_BEFORE, Ability
+from zkstore.zab.effects import Append, DiskEffect, Effect, Gossip
+
+BEFORE: Final = Ability(SPOKEN_BEFORE)
+LATER: Final = ABLE
+
+_STOP_US_MAX: Final = 2_000_000
+_LOOK_US: Final = 1_000
+_HELP_US: Final = 300_000
+"""How long it takes the operator to see that a server is too old."""
+
+
+class MixedNode(ServingNode):
+    """A node that is started as one release or the other.
+
+    Attributes:
+        ability: what its release speaks.
+        greeting: how it introduces itself in this life.
+    """
+
+    def __init__(
+        self,
+        world: NodeWorld,
+        server_id: int,
+        clock: Clock,
+        random: Random,
+        ability: Ability,
+        releases: Releases,
+        history: RunHistory,
+    ) -> None:
+        super().__init__(world, server_id, clock, random)
+        self.ability = ability
+        self.greeting = Greeting(server_id, _is_member, ability=ability)
+        self._releases = releases
+        self._history = history
+        self._ensemble_version = 0
+        self._met: set[tuple[int, int]] = set()
+        self._is_helped = False
+
+    # --- starting and stopping --------------------------------------------------------------------
+
+    def boot(self) -> None:
+        """See `Node`; but not on a disk that may hold what this release does not know."""
+        if self.host is not None or self.is_lost:
+            return
+        disk, most = self.disk, self.ability.versions.most
+        if disk.ensemble_version > most:
+            self._refused(f"its disk may hold version {disk.ensemble_version}, and it speaks {most}")
+            return
+        self.greeting = Greeting(self.server_id, _is_member, ability=self.ability)
+        self._met.clear()
+        self._ensemble_version = 0
+        if not disk.log.rotten:
+            start = disk.checkpoint.zxid if disk.checkpoint is not None else 0
+            self._releases.found(self.server_id, (one for one in disk.log.all() if one.last_zxid > start), most)
+        super().boot()
+        self._note_version()
+
+    def _note_version(self) -> None:
+        if isinstance(self.host, MemberHost):
+            self.disk.go_over(*_to_be_noted(self.host))
+
+    def replace(self, fault: fx.Replace) -> bool:
+        """Start it as another release. One that is down or paused does not go back: that needs an orderly stop."""
+        is_well = self.host is not None and not self.is_paused
+        if not is_well and not fault.is_later:
+            return False
+        ability = LATER._replace(holds=fault.holds) if fault.is_later else BEFORE
+
+        def start(is_settled: bool) -> None:
+            if self.host is None:
+                self._history.disturbed(self.world.agenda.now_us)
+                if is_settled or fault.is_later or fault.crashes:
+                    self.ability = ability
+                self.boot()
+
+        def end(is_settled: bool) -> None:
+            self.crash(0)
+            self.world.agenda.call_in(fault.down_ms * 1000, start, is_settled)
+
+        if fault.crashes or not is_well:
+            end(False)
+        else:
+            self.do(_retire)
+            self._wind_down(self.life, self.world.agenda.now_us + _STOP_US_MAX, end)
+        return True
+
+    def _wind_down(self, life: int, until_us: int, end: Callable[[bool], None]) -> None:
+        """What is under way is brought to its end, and the disk says what is on it; killed if that takes too long."""
+        host, agenda = self.host, self.world.agenda
+        if life != self.life or not isinstance(host, MemberHost):
+            return
+        is_late = agenda.now_us >= until_us
+        if (self.leads or self.disk.is_busy) and not is_late:
+            agenda.call_in(_LOOK_US, self._wind_down, life, until_us, end)
+            return
+        end(not is_late and self.disk.settle(host.image(), self.world.case.checkpoint_kept, *_to_be_noted(host)))
+
+    def _refused(self, reason: str) -> None:
+        """It is too old; the operator sees it after a while, and starts the later release again."""
+        if self._is_helped:
+            return
+        self._is_helped = True
+        self.world.counts["too old"] += 1
+        self._say(LIFE, f"is refused: {reason}")
+
+        def help_it() -> None:
+            self._is_helped = False
+            self._history.disturbed(self.world.agenda.now_us)
+            self.crash(0)
+            self.ability = LATER
+            self.boot()
+
+        self.world.agenda.call_in(_HELP_US, help_it)
+
+    # --- introductions ----------------------------------------------------------------------------
+
+    def admits(self, other: MixedNode) -> bool:
+        """Whether this server has anything to do with that one, which is told if it is too old."""
+        if self.host is not None:
+            self.greeting.ensemble_version = self.host.peer.demanded_version
+        refusal = self.greeting.refusal_of(other.greeting.hello(LINK, self.server_id))
+        if refusal:
+            other._refused(refusal)
+        return not refusal
+
+    def _meets(self, other: MixedNode) -> bool:
+        """Whether votes pass between the two: as long as both live, on one connection."""
+        if (other.server_id, other.life) not in self._met:
+            if other.host is not None and not (other.admits(self) and self.admits(other)):
+                return False
+            self._met.add((other.server_id, other.life))
+        return True
+
+    def link_accepted(self, life: int, wire: Wire) -> int:
+        """See `Station`, also for what follows."""
+        caller = wire.stations[0]
+        if not isinstance(caller, MixedNode) or self.admits(caller):
+            return super().link_accepted(life, wire)
+        link = self._next_link
+        self._next_link += 1
+        self.world.agenda.call_in(0, self.world.network.hang_up, self.server_id, life, link)
+        return link
+
+    def link_dialled(self, life: int, link: int, server_id: int) -> None:
+        other = self.world.nodes[server_id]
+        assert isinstance(other, MixedNode), "all servers of such a world are"
+        if other.admits(self) and self.admits(other):
+            super().link_dialled(life, link, server_id)
+        else:
+            self.world.network.hang_up(self.server_id, life, link)
+            self.link_broke(life, link)
+
+    # --- what is looked at ------------------------------------------------------------------------
+
+    def _carry_out(self, effect: Effect) -> None:
+        if isinstance(effect, Gossip):
+            other = self.world.nodes.get(effect.to)
+            if isinstance(other, MixedNode) and not self._meets(other):
+                return
+        super()._carry_out(effect)
+
+    def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        super()._step(event, arguments)
+        host = self.host
+        if not isinstance(host, MemberHost):
+            return
+        if host.replica.tree.overflowed:
+            self._releases.holds(self.server_id, host.replica.tree, self.ability.versions.most)
+        if host.member.members.ensemble_version != self._ensemble_version:
+            self._ensemble_version = host.member.members.ensemble_version
+            self.world.counts[f"version {self._ensemble_version}"] += 1
+            self._releases.takes_part(self.server_id, self._ensemble_version, self.ability.versions.most)
+
+    def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
+        """See `DiskOwner`."""
+        if isinstance(effect, Append):
+            most = self.ability.versions.most
+            self._releases.on_disk(self.server_id, effect.segment, self.disk.ensemble_version, most)
+        super().disk_changed(effect, removed)
+
+
+def _retire(host: SimulatedHost) -> bool:
+    host.peer.hand_over(retires=True)
+    return True
+
+
+def _is_member(server_id: int) -> bool:
+    """Membership is decided elsewhere."""
+    return True
+
+
+def _to_be_noted(host: MemberHost) -> tuple[int, int]:
+    """What a data directory is to say where nothing is under way, as `server.member.boot.note_version` has it."""
+    member = host.member
+    pending = member.peer.pending_config or member.members
+    version = max(pending.ensemble_version, member.members.ensemble_version)
+    return version, member.replica.tree.overflowed_zxid

@@ -1,0 +1,118 @@
+"""An operator who has all servers upgraded one by one, or taken back to the release before, as `zkstore manual upgrade`
+says: the ensemble's version is lowered first, by an order; the next server is replaced once all serve; the leader last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from tools.harness.plans import faults as fx
+from tools.sim.world.host import SimulatedHost
+from tools.sim.world.member_host import MemberHost
+from tools.sim.world.mixed_versions import BEFORE, LATER, MixedNode
+from tools.sim.world.world import World
+from zkstore.model import downgrade_order
+from zkstore.model.acl import OPEN_ACL
+from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeOrder
+from zkstore.model.forget_orders import SUPER_ACL
+from zkstore.model.tree import Tree
+from zkstore.replica import server_writes
+from zkstore.replica.leading.downgrade import ENDING
+from zkstore.wire.multi import MultiRequest, Op
+from zkstore.wire.opcodes import Opcode
+from zkstore.wire.records import CreateRequest, DeleteRequest
+
+_LOOK_US: Final = 100_000
+_PATIENCE_US: Final = 5_000_000
+"""How long the operator waits until nothing hinders the order."""
+
+
+class ManualOperator:
+    """One time through all servers. It ends when all is done, when the order is hindered for too long, or when the
+    world has all be well."""
+
+    def __init__(self, world: World, fault: fx.Roll) -> None:
+        self._world = world
+        self._fault = fault
+        self._ability = LATER if fault.is_later else BEFORE
+        self._until_us = world.agenda.now_us + _PATIENCE_US
+        self._replaced: tuple[MixedNode, int] | None = None
+
+    def begin(self) -> None:
+        """Go on by itself from here."""
+        self._soon(self._replace_next if self._fault.is_later else self._order)
+
+    def _soon(self, action: Callable[[], None]) -> None:
+        world = self._world
+        world.agenda.call_in(_LOOK_US, lambda: None if world.is_calm else action())
+
+    # --- zkstore downgrade ------------------------------------------------------------------------
+
+    def _order(self) -> None:
+        world, leader = self._world, self._world.find(fx.LEADER)
+        if not isinstance(leader, MixedNode) or not isinstance(leader.host, MemberHost):
+            self._soon(self._order)
+            return
+        tree = leader.host.replica.tree
+        order = downgrade_order.find(tree)
+        if leader.ability.versions == BEFORE.versions or (order is not None and order.hindrances == ()):
+            world.counts["orders done"] += 1
+            self._replace_next()
+        elif world.agenda.now_us > self._until_us:
+            _write(leader, ENDING)
+        else:
+            if order is None:
+                _write(
+                    leader,
+                    _multi(_create(DOWNGRADE, b""), _create(ORDER, downgrade_order.encode(DowngradeOrder("alice")))),
+                )
+            for path in sorted(tree.overflowed) if order is not None and order.hindrances else ():
+                _write(leader, _multi(*_begun_anew(tree, path)))
+            self._soon(self._order)
+
+    # --- one server after the other ---------------------------------------------------------------
+
+    def _replace_next(self) -> None:
+        world = self._world
+        nodes = [node for node in world.nodes.values() if isinstance(node, MixedNode)]
+        left = [node for node in nodes if node.ability.versions != self._ability.versions]
+        if not left:
+            world.counts["rolled"] += 1
+            return
+        node = min(left, key=lambda node: node.leads)
+        if all(map(_serves, nodes)) and self._replaced != (node, node.life):
+            self._replaced = node, node.life
+            fault = self._fault
+            node.replace(fx.Replace(fault.at_ms, node.server_id, fault.down_ms, fault.is_later, False, fault.crashes))
+        self._soon(self._replace_next)
+
+
+def _serves(node: MixedNode) -> bool:
+    return isinstance(node.host, MemberHost) and node.host.replica.role.is_serving
+
+
+def _write(node: MixedNode, request: bytes) -> None:
+    """As the user super."""
+
+    def ask(host: SimulatedHost) -> bool:
+        assert isinstance(host, MemberHost), "servers with clients have trees"
+        server_writes.write(host.replica, Opcode.MULTI, request)
+        return True
+
+    node.do(ask)
+
+
+def _multi(*ops: Op) -> bytes:
+    return MultiRequest(ops).encode()
+
+
+def _create(path: bytes, data: bytes) -> Op:
+    return Op(Opcode.CREATE, CreateRequest(path, data, SUPER_ACL, 0))
+
+
+def _begun_anew(tree: Tree, path: bytes) -> list[Op]:
+    """A queue whose numbers have passed 2147483647 is deleted, with all that is in it, and made again."""
+    below = sorted((each for each in tree.records if each.startswith(path + b"/")), reverse=True)
+    deleted = [Op(Opcode.DELETE, DeleteRequest(each, -1)) for each in (*below, path)]
+    return [*deleted, Op(Opcode.CREATE, CreateRequest(path, b"", OPEN_ACL, 0))]
