@@ -92,7 +92,7 @@ def test_a_file_that_others_can_read_is_warned_of(
 ) -> None:
     name = saved(tmp_path / "auth", LINES.encode(), mode)
     assert parse("--auth-file", name) == [ALICE, BOB]
-    assert (f"warning: {name} can be read by others" in capsys.readouterr().err) is is_warned
+    assert (f"warning: {name} can be read by other users" in capsys.readouterr().err) is is_warned
 
 
 def test_flags_and_files_add_up_and_win_over_the_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

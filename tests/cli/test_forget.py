@@ -157,8 +157,8 @@ def test_what_was_never_there_is_told(server: Server, as_super: list[str], capsy
     [
         (["/a", "-server", "x:1", "--data-dir", "d"], 2, "say where: -server for running servers, or --data-dir"),
         (["/a", "--log-directory", "d"], 2, "--log-directory belongs to --data-dir"),
-        (["app/db", "--data-dir", "d"], 1, "'app/db' is no path of a znode; it begins with a slash"),
-        (["/zookeeper/config", "--data-dir", "d"], 1, "the past of ZooKeeper's own znodes stays"),
+        (["app/db", "--data-dir", "d"], 1, "'app/db' is not a znode path; a path begins with a slash"),
+        (["/zookeeper/config", "--data-dir", "d"], 1, "the history of ZooKeeper's own znodes cannot be erased"),
         (["/a", "--data-dir", "/nowhere"], 1, "there is no directory /nowhere"),
     ],
 )

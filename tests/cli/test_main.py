@@ -107,4 +107,4 @@ def test_a_current_directory_that_is_gone_is_told(
     monkeypatch.chdir(gone)
     gone.rmdir()
     assert cli.main(["serve"]) == 1
-    assert capsys.readouterr().err.startswith("zkstore serve: the current directory is gone; change into one")
+    assert capsys.readouterr().err.startswith("zkstore serve: the current directory is gone; change to one")

@@ -217,4 +217,4 @@ def test_the_page_moves_to_another_port_unless_the_taken_one_was_asked_for(
     with socket.create_server(("127.0.0.1", taken)):
         assert observe.main(arguments) == observe.main([*arguments, "--admin-port", str(taken)]) == 0
     assert [each.admin_port for each in started] == [free, taken]
-    assert f"the page is on port {free}" in caplog.text
+    assert f"the web UI is on port {free}" in caplog.text

@@ -35,10 +35,10 @@ def test_work_that_takes_long_tells_how_far_it_is_and_quick_work_nothing(
     told: list[str],
 ) -> None:
     places = {"DIR": str(directory), "NEW": str(tmp_path / "new")}
-    monkeypatch.setattr(progress, "_PATIENCE_S", 1e9)
+    monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 1e9)
     main.main([places.get(word, word) for word in command])
     quiet = capsys.readouterr().err
-    monkeypatch.setattr(progress, "_PATIENCE_S", 0)
+    monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 0)
     main.main([{**places, "NEW": str(tmp_path / "newer")}.get(word, word) for word in command])
     shown = capsys.readouterr().err
     for text in told:

@@ -71,11 +71,11 @@ def test_a_subtree_comes_back_beside_what_is_there(
 def test_a_long_restore_into_a_server_tells_how_far_it_is(
     server: ServerProcess, saved: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(progress, "_PATIENCE_S", 0)
-    monkeypatch.setattr(restore, "_TELL_EVERY", 1)
+    monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 0)
+    monkeypatch.setattr(restore, "_PROGRESS_INTERVAL", 1)
     assert restore.main([str(saved), "--subtree", "/app", "--overwrite", "--as", "/slow", *at(server)]) == 0
     told = capsys.readouterr().err
-    assert "1 znodes of the past are read" in told
+    assert "1 znode read from the source" in told
     assert "4 of 4 writes are made" in told
 
 
@@ -178,7 +178,7 @@ def test_a_living_ephemeral_in_the_way_is_named_before_anything_is_written(
     client.delete("/app/1")
     client.create("/app/1", ephemeral=True)
     assert restore.main([str(saved), "--subtree", "/app", *at(server), "--overwrite"]) == 1
-    assert "/app/1 is ephemeral on the server, and its session lives" in capsys.readouterr().err
+    assert "/app/1 is ephemeral on the server, and its session is still open" in capsys.readouterr().err
     assert client.get("/app")[0] == b"later"
 
 
@@ -213,7 +213,7 @@ def test_a_file_is_replaced_only_by_force(
     server: ServerProcess, saved: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert backup.main([str(server.data_dir), str(saved)]) == 1
-    assert "there is a file already" in capsys.readouterr().err
+    assert "the file already exists" in capsys.readouterr().err
     assert backup.main([str(server.data_dir), str(saved), "--force", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["znodes"] >= 5
 

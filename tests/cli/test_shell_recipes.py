@@ -41,10 +41,10 @@ def test_locks_shows_the_line_with_names_as_text(address: str, capsys: pytest.Ca
     out, err = capsys.readouterr()
     lines = out.splitlines()
     assert lines[0] == "/app/lock: lock or election (zkstore or kazoo); 1 holds, 21 wait"
-    assert lines[2].startswith("  holds  (closed to you)") and "secret" not in out
+    assert lines[2].startswith("  holds  (no permission)") and "secret" not in out
     assert lines[3].startswith(r"  waits  \x1b[2J\nb ")
     assert lines[22] == "  and 2 more; --all shows them"
-    assert "1 znode closed to you, such as /app/closed" in err
+    assert "1 znode that you may not read, such as /app/closed" in err
 
 
 def test_a_semaphore_is_whole_although_its_waiters_lie_beside_the_path(
@@ -94,7 +94,7 @@ def test_a_shell_that_was_suspended_does_not_warn_of_its_event_loop(monkeypatch:
         levels.append(logger.level)
         return 0
 
-    monkeypatch.setattr(conversation, "_converse", converse)
+    monkeypatch.setattr(conversation, "_dispatch", converse)
     before = logger.level
     conversation.run(Settings(servers="", timeout_ms=1, read_only=False, wait=False, as_json=False), ["help"])
     assert (levels, logger.level) == ([logging.ERROR], before)

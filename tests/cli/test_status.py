@@ -69,7 +69,7 @@ def test_a_server_that_answers_srvr_only_is_shown_as_far_as_it_goes() -> None:
 
 def test_a_server_that_serves_reads_only_is_cut_off_from_the_others() -> None:
     cut_off = answers("read-only", 0x200000008, at200000008=7)
-    assert compare(trio_of(second=cut_off)) == ["b:2: serves reads only, of what it had when it lost its leader"]
+    assert compare(trio_of(second=cut_off)) == ["b:2: has lost its leader, and serves only reads, which may be stale"]
     assert compare([read("b:2", cut_off)])[0] == "none of these servers leads"
 
 
@@ -93,21 +93,21 @@ def test_it_says_which_releases_run_and_whether_servers_can_go_back() -> None:
     over = read("b:2", with_versions("0.2.0", 6, 6, can_go_back=0))
     assert last_lines(old) == [
         "release: 0.1.0",
-        "the ensemble's version is 5: servers can go back to the release before",
+        "the ensemble's version is 5: servers can go back to release 0.1.0",
     ]
     assert last_lines(old, new) == [
         "releases: a:1 0.1.0, b:2 0.2.0",
-        "the ensemble's version is 5, and b:2 keeps it there (zkstore.upgradeHold): servers can go back to the release "
-        "before; b:2 speaks versions 5 to 6",
+        "the ensemble's version is 5, and b:2 keeps it there (zkstore.upgradeHold): servers can go back to release "
+        "0.1.0; b:2 speaks versions 5 to 6",
     ]
     assert last_lines(over) == [
         "release: 0.2.0",
-        "the ensemble's version is 6: `zkstore downgrade` first, to go back to the release before",
+        "the ensemble's version is 6: run `zkstore downgrade` before going back to release 0.1.0",
     ]
     ordered = [read(address, with_versions("0.2.0", 6, 5, ordered=1)) for address in ("a:1", "b:2")]
     assert last_lines(*ordered)[1:] == [
-        "the ensemble's version is 5, and is kept there until `zkstore downgrade --cancel`: servers can go back to the "
-        "release before; all speak versions 5 to 6",
+        "the ensemble's version is 5, and is kept there until `zkstore downgrade --cancel`: servers can go back to "
+        "release 0.1.0; all speak versions 5 to 6",
     ]
     told = json.loads(status.as_json(ensemble_survey.Survey([over], [])))
     assert (told["ensemble_version"], told["can_go_back"], told["servers"][0]["release"]) == (6, False, "0.2.0")
@@ -155,7 +155,7 @@ def test_a_moment_that_only_one_server_knows_is_not_compared() -> None:
         ({"srvr": "HTTP/1.1 400 Bad Request\r\n"}, ["b:2: no ZooKeeper server: it said 'HTTP/1.1 400 Bad Request'"]),
         ({"srvr": ""}, ["b:2: no ZooKeeper server: it said ''"]),
         (answers("leader", 0x100000001), ["several servers lead: a:1 (epoch 2), b:2 (epoch 1)"]),
-        (answers("standalone", 5), ["no ensemble: b:2 stands alone"]),
+        (answers("standalone", 5), ["no ensemble: b:2 runs standalone"]),
     ],
 )
 def test_a_server_out_of_line_is_a_finding(second: dict[str, str], findings: list[str]) -> None:
@@ -194,7 +194,7 @@ def test_a_server_alone_is_well() -> None:
 
     assert compare(servers) == []
     assert (servers[0].epoch, servers[0].lag) == (0, None)
-    assert status.as_text(ensemble_survey.Survey(servers, [])).endswith("\na:1 stands alone")
+    assert status.as_text(ensemble_survey.Survey(servers, [])).endswith("\na:1 runs standalone")
 
 
 def test_for_programs_it_is_json() -> None:
@@ -272,7 +272,7 @@ async def test_where_nobody_answers_the_port_may_be_for_tls(nursery: trio.Nurser
 async def test_a_name_that_cannot_be_one_is_said_in_its_line() -> None:
     found = await ensemble_survey.survey([Address("no..name", 2181)], None, timeout_s=60)
 
-    assert "cannot be the name of a host" in str(found.servers[0].trouble)
+    assert "is not a valid host name" in str(found.servers[0].trouble)
 
 
 async def silent(stream: trio.SocketStream) -> None:
@@ -332,7 +332,7 @@ def test_lone_servers_of_this_machine_are_found_and_judged_apart(
     ):
         ours = [server for server in local_servers.running() if server.data_dir.parent == tmp_path]
         monkeypatch.setattr(local_servers, "running", lambda: ours)
-        monkeypatch.setattr(status, "_USUAL", Address("localhost", one.port))
+        monkeypatch.setattr(status, "_DEFAULT_ADDRESS", Address("localhost", one.port))
         assert status.main(["--json"]) == 0
     shown = json.loads(capsys.readouterr().out)
 

@@ -33,4 +33,4 @@ def test_a_certificate_that_is_not_accepted_is_named(tmp_path: Path, capsys: pyt
 
 def test_what_cannot_be_a_host_is_said_to_be_none(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.main(["takeover", "status", "a..b:2181"]) == 1
-    assert "this cannot be the name of a host" in capsys.readouterr().out
+    assert "this is not a valid host name" in capsys.readouterr().out

@@ -112,7 +112,7 @@ def test_what_stood_below_a_znode_that_is_gone_too_waits_for_that(
     client.delete("/app/b")
     for asked in (["--apply"], []):
         assert undo.main([str(server.data_dir), "--txn", zxid, *to(server), *asked]) == 1
-        assert "/app/b/c cannot come back, because /app/b is gone, too. Take that back first" in capsys.readouterr().err
+        assert "/app/b/c cannot be recreated, because /app/b is gone, too. Undo that first" in capsys.readouterr().err
     zxids = [hex(client.exists("/app").pzxid), zxid]
     for zxid in zxids:
         assert undo.main([str(server.data_dir), "--txn", zxid, *to(server), "--apply"]) == 0

@@ -1,5 +1,6 @@
-"""The command line, one file per subcommand: arguments in, a call into the rooms below, text out.
+"""The `zkstore` command, with one module or package per subcommand and their shared helpers in `common`.
 
-Exit codes: 0 fine, 1 the answer is no or something failed, 2 the arguments make no sense. `main` imports a subcommand
-only when it is asked for, so that the shell starts without the server and the server without the shell.
+A subcommand parses its arguments, calls the lower packages and prints the result. The exit code is 0 for success, 1 for
+a failure or a negative result, and 2 for wrong usage. `main` imports only the subcommand that is run, so the shell does
+not load the server's code, nor the server the shell's.
 """

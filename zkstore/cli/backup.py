@@ -1,4 +1,4 @@
-"""`zkstore backup`: one file that holds a tree as of one exact zxid, and its history if that is wanted."""
+"""`zkstore backup`: writes the tree at one exact zxid, and optionally its history, to a single file."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ read the whole tree, and none of it has been deleted since. Their backup lacks t
 
 The directory of an ensemble's member may end with txns that are not committed yet; backup and inspect warn of that.
 The command checks all that it copies. The file is compressed, and each of its parts has a checksum.
-`zkstore inspect FILE` looks into a backup, and `zkstore restore FILE ...` restores it.
+`zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
 
 Exit code 0: the backup is complete and on disk; 1: it failed, and there is no file; 2: wrong usage.
 
@@ -39,14 +39,14 @@ examples:
   zkstore backup /var/lib/zkstore monday.zkb
   zkstore backup --at "yesterday 14:00" /var/lib/zkstore before.zkb
   zkstore backup --history /var/lib/zkstore all.zkb
-  zkstore backup --auth digest:super:secret zk1:2181,zk2:2181 now.zkb
+  zkstore backup --auth-file super.auth zk1:2181,zk2:2181 now.zkb
   zkstore backup /var/lib/zkstore - | ssh vault 'cat > monday.zkb'
 """
 
 _ADDRESSES: Final = re.compile(
     r"(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+(?:,(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+)*"
 )
-"""One server's address or several, without a chroot."""
+"""Matches one or more server addresses, without a chroot."""
 
 
 def main(arguments: list[str]) -> int:
@@ -61,7 +61,7 @@ def main(arguments: list[str]) -> int:
             return 0
         if options.file.is_file() and not options.force:
             raise DirectoryUnusableError(
-                "there is a file already", where=options.file, advice="Name another one, or add --force to replace it"
+                "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
             )
         with draft(options.file) as file:
             written = _write(options, file, progress)
@@ -81,7 +81,7 @@ def _warn(written: Written) -> None:
     if written.committed_zxid < written.zxid:
         print(
             f"zkstore backup: what comes after {written.committed_zxid:#x} is not known to be committed: this"
-            " member wrote it, but its ensemble may have dropped it. Choose an earlier moment with --at, or back"
+            " member wrote it, but its ensemble may have dropped it. Choose an earlier point with --at, or back"
             " up HOST:PORT, which gives only committed txns",
             file=sys.stderr,
         )
@@ -98,14 +98,14 @@ def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], Non
 
 
 def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> Written:
-    from zkstore.cli import backup_remote  # the client; a directory needs none
+    from zkstore.cli import backup_remote  # Imports the client, which a backup of a directory does not need.
 
     if options.log_directory is not None:
         raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
     tls = tls_context(options)
     servers, with_history = str(options.source), options.history
-    ordered = backup_remote.Ordered(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
-    written, has_passwords = backup_remote.write(ordered, file, progress)
+    job = backup_remote.Ordered(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
+    written, has_passwords = backup_remote.write(job, file, progress)
     terminal.clear_status()
     if not has_passwords and written.sessions:
         print(

@@ -1,6 +1,7 @@
-"""A running server as what a backup is made of: everything comes over the network, from where history is shown.
+"""Backs up a running server over the network, through its history API.
 
-The backup is written in a thread, as it is from a directory; what it asks for is asked in the trio loop, by its client.
+The backup is written by the same blocking code as for a directory, in a worker thread. That thread sends its requests
+through a client in the trio loop.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ _CONNECT_TIMEOUT_MS: Final = 10_000
 
 
 class RemoteView:
-    """The whole tree as of one zxid. `znodes` can be gone through more than once; each time it is asked for anew."""
+    """A server's whole tree at one zxid. Each call of `znodes` fetches the tree again."""
 
     def __init__(self, client: Client, zxid: int) -> None:
         self._client = client
         first = trio.from_thread.run(_first, client.history.slices(zxid))
         assert first.digest is not None and first.crc is not None, "the first slice of a tree has its digest"
         self.zxid, self.crc = first.zxid, first.crc
-        # A hidden password is replaced: no client can come back to such a session, so it expires.
+        # A hidden password is replaced with a random one. No client can resume that session, so it expires.
         self.sessions = {
             number: SessionRecord(timeout_ms, password or secrets.token_bytes(PASSWORD_BYTES))
             for number, (timeout_ms, password) in (first.sessions or {}).items()
@@ -49,18 +50,18 @@ class RemoteView:
         self.digest = (first.digest + digest) & DIGEST_MASK
 
     def znodes(self) -> Iterator[tuple[bytes, bytes]]:
-        """Every znode as (path, record), in the order of paths."""
+        """Yield every znode as (path, record), sorted by path."""
         slices = self._client.history.slices(self.zxid)
         while (piece := trio.from_thread.run(_next, slices)) is not None:
             yield from piece.rows
 
 
 class RemoteSource:
-    """A server's history as an `exchange.backup.BackupOrigin`; for use in a thread.
+    """Presents a server's history as an `exchange.backup.BackupOrigin`. It must be used from a worker thread.
 
     Attributes:
-        facts: as far as the server tells.
-        damage: none; the server refuses to show what is damaged.
+        facts: the metadata that the server reports.
+        damage: always empty, because the server refuses to return damaged data.
     """
 
     def __init__(self, client: Client, name: str, history: HistoryFacts) -> None:
@@ -74,23 +75,23 @@ class RemoteSource:
             ensemble_id=history.ensemble_id,
             epochs=Epochs(*history.epochs),
             reach=[Reach(history.first_zxid, history.end_zxid)],
-            committed_zxid=history.end_zxid,  # a server shows what it has applied
+            committed_zxid=history.end_zxid,  # A server only exposes txns that it has applied.
             first_time_ms=history.first_time_ms,
             last_time_ms=history.last_time_ms,
         )
 
     def view(self, zxid: int | None = None) -> RemoteView:
-        """The tree as of then, or of when the backup was begun."""
+        """Return the tree at `zxid`, or by default at the zxid that was the newest when the backup began."""
         view = RemoteView(self._client, self._history.end_zxid if zxid is None else zxid)
         link = SegmentEnd(view.zxid, view.crc)
         if self.facts.end.zxid <= view.zxid:
             self.facts.end = link
         else:
-            self.facts.start = link  # the other end of the log that will be asked for
+            self.facts.start = link  # An older tree marks the start of the log range that will be requested.
         return view
 
     def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
-        """The segments that hold the zxids between the two, decoded and checked."""
+        """Yield the segments that hold the given range of zxids, decoded and verified."""
         end = self._history.end_zxid if up_to_zxid is None else up_to_zxid
         is_last = False
         while not is_last:
@@ -103,7 +104,7 @@ class RemoteSource:
                 after_zxid = segment.last_zxid
 
     def time_ms_at(self, zxid: int) -> int | None:
-        """When a txn was proposed; None where the server would not tell."""
+        """Return the time at which a txn was proposed, or None if the server does not reveal it."""
         if not self._history.sees_all or zxid > self._history.end_zxid:
             return None
         segment = next(self.segments(zxid - 1, zxid), None)
@@ -111,7 +112,7 @@ class RemoteSource:
 
 
 class Ordered:
-    """What to back up, and how to connect: `auth` as `client.connect` takes it; `tls` None is plain TCP."""
+    """What to back up and how to connect. `auth` is passed to `client.connect`; `tls=None` means plain TCP."""
 
     def __init__(
         self,
@@ -129,10 +130,10 @@ class Ordered:
         self.auth = auth
 
 
-def write(ordered: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
-    """Write a backup of a running server; returns, too, whether it was shown its passwords. Raises StorageError."""
+def write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
+    """Back up a running server. Also return whether it revealed the session passwords. Raises StorageError."""
     try:
-        return trio.run(_write, ordered, file, progress)
+        return trio.run(_write, job, file, progress)
     except StorageError:
         raise
     except ConfigError as error:
@@ -140,40 +141,40 @@ def write(ordered: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> 
     except NoAuthError as error:
         raise StorageError(
             "this tree has znodes that you may not copy, or that have been deleted or created again since. A"
-            " backup is made of the whole tree, or not at all",
-            where=ordered.servers,
-            advice="Add --auth digest:super:PASSWORD. If something was deleted just now, try again",
+            " backup must contain the whole tree",
+            where=job.servers,
+            advice="Log in as super with --auth-file. If something was deleted just now, try again",
         ) from error
     except ZkStoreError as error:
-        raise StorageError(f"{ordered.servers}: {credentials.explain(error)}") from error
+        raise StorageError(f"{job.servers}: {credentials.explain(error)}") from error
 
 
-async def _write(ordered: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
-    call_trouble.warn_if_nothing_listens(ordered.servers)
+async def _write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
+    call_trouble.warn_if_nothing_listens(job.servers)
     client = connect(
-        ordered.servers,
+        job.servers,
         timeout_ms=_TIMEOUT_MS,
         connect_timeout_ms=_CONNECT_TIMEOUT_MS,
-        auth=ordered.auth,
-        dial=ordered.dial,
+        auth=job.auth,
+        dial=job.dial,
     )
     async with client:
         history = await client.history.facts()
-        if ordered.with_history and not history.sees_all:
+        if job.with_history and not history.sees_all:
             raise StorageError(
                 "history holds sessions' passwords, and is given to the user super only (`zkstore manual security`)",
-                where=ordered.servers,
-                advice="Add --auth digest:super:PASSWORD, or leave out --history",
+                where=job.servers,
+                advice="Log in as super with --auth-file, or leave out --history",
             )
-        zxid = None if ordered.at is None else await client.history.resolve(ordered.at)
-        source = RemoteSource(client, ordered.servers, history)
+        zxid = None if job.at is None else await client.history.resolve(job.at)
+        source = RemoteSource(client, job.servers, history)
         expected = None
-        with suppress(RequestError):  # Without the number, the progress has no total.
+        with suppress(RequestError):  # Without the count, the progress report has no total.
             expected = await client.descendant_count("/") + 1
 
         def in_thread() -> Written:
             return backup.write(
-                source, file, zxid=zxid, with_history=ordered.with_history, progress=progress, znodes_expected=expected
+                source, file, zxid=zxid, with_history=job.with_history, progress=progress, znodes_expected=expected
             )
 
         written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)

@@ -1,4 +1,4 @@
-"""Why a command could not reach a server, in words for one line."""
+"""One-line explanations of why a command could not reach a server."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from zkstore.net import local_sockets
 
 
 def why(error: BaseException) -> str:
-    """The certificate's fault where TLS is to blame, else the system's words.
+    """Describe a connection error: the certificate problem for a TLS error, otherwise the system's message.
 
-    A dial has an error of each of a name's addresses, which mostly say the same.
+    Connecting to a host name fails with one error per address. Duplicates among them are dropped.
     """
     if (trouble := tls_trouble.of(error)) is not None:
         return trouble
@@ -22,28 +22,28 @@ def why(error: BaseException) -> str:
     if isinstance(cause, BaseExceptionGroup):
         return "; ".join(dict.fromkeys(map(why, cause.exceptions)))
     if isinstance(error, UnicodeError):
-        return "this cannot be the name of a host"
+        return "this is not a valid host name"
     if isinstance(error, OSError) and error.errno is not None:
         return os.strerror(error.errno) if error.errno > 0 else str(error.strerror)
     return str(error) or "the server closed the connection"
 
 
 def hint(tls: ssl.SSLContext | None) -> str:
-    """What to add where a server says nothing that makes sense: a port for TLS does not say that it is one."""
+    """Return a hint about --tls, for an unreadable reply. A TLS port does not identify itself to a plain client."""
     return " (if this port speaks TLS, add --tls)" if tls is None else ""
 
 
 def warn_if_nothing_listens(servers: str) -> None:
-    """Say at once that no server is at these loopback addresses. Raises ConfigError.
+    """Warn immediately if nothing listens on these loopback addresses. Raises ConfigError.
 
-    The command still tries until its timeout, because scripts start a server and use it right away.
+    The command still retries until its timeout, because scripts often use a server right after starting it.
     """
     if advice := nothing_listens(servers):
         terminal.complain(f"zkstore: still trying {servers}{advice}")
 
 
 def nothing_listens(servers: str) -> str:
-    """What to add to a message if all addresses are this machine's and nothing listens there; else ""."""
+    """Return a hint to append to a message if all addresses are local and nothing listens on them, otherwise ""."""
     addresses = hosts.parse(servers).addresses
     if not all(host == "localhost" or local_sockets.is_loopback(host) for host, _ in addresses):
         return ""

@@ -1,11 +1,11 @@
-"""The identities with which a command logs in at a live server. They come from a file, a variable or a flag.
+"""The credentials with which a command authenticates to a server. They come from a file, a variable or a flag.
 
-    --auth-file FILE       a line for each identity, as digest:user:password or sasl:user:password; - is standard input
-    ZKSTORE_AUTH           the same lines; counts where neither flag is given
+    --auth-file FILE       one line per identity, as digest:user:password or sasl:user:password; - is standard input
+    ZKSTORE_AUTH           the same lines; used only if neither flag is given
     --auth digest:...      visible to every user of the machine in `ps`
 
-Whatever stands after the first colon is the credential, blanks at its end included. No scheme has a # in its name, so
-such lines are comments. Messages never hold a credential.
+Everything after the first colon is the credential, including trailing spaces. Lines that begin with # are comments.
+Error messages never contain a credential.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from zkstore.net import decoding
 VARIABLE: Final = "ZKSTORE_AUTH"
 
 JAVA_OPTIONS: Final = ("CLIENT_JVMFLAGS", "JVMFLAGS")
-"""The variables in which zkCli.sh finds options for Java, among them its login and its key stores."""
+"""The environment variables from which zkCli.sh takes JVM options, including its login and key stores."""
 
 _FORM: Final = "SCHEME:CREDENTIAL, as digest:user:password is"
 _LINE: Final = re.compile(r"([\w.+-]+):(.*)", re.DOTALL)
@@ -34,7 +34,7 @@ _BYTES_MAX: Final = 1 << 20
 
 
 def explain(error: Exception) -> str:
-    """The server's error, with advice if it is about a missing log-in."""
+    """Return the error's message, with advice on logging in if it is an authentication or permission error."""
     how = f"Log in with --auth-file or {VARIABLE}"
     if isinstance(error, NoAuthError):
         return f"{NoAuthError(error.path)}: its ACL gives you no right to that. {how}"
@@ -42,13 +42,13 @@ def explain(error: Exception) -> str:
 
 
 class Identities(list[tuple[str, bytes]]):
-    """(scheme, credential) pairs, as `client.connect` takes them.
+    """A list of (scheme, credential) pairs for `client.connect`.
 
-    True only if they were given by a flag: commands that need no server refuse them then, but not for a variable
+    The list is truthy only if it came from a flag. An offline command can thus reject the flag, yet tolerate a variable
     that is set for other commands.
 
     Attributes:
-        has_read_input: standard input was read for them, and has nothing more to give.
+        has_read_input: the credentials were read from standard input, which is now exhausted.
     """
 
     def __init__(self, identities: Sequence[tuple[str, bytes]] = (), *, is_from_flag: bool = True) -> None:
@@ -61,12 +61,12 @@ class Identities(list[tuple[str, bytes]]):
 
 
 def add_argument(parser: argparse.ArgumentParser) -> None:
-    """Puts `Identities` into `auth`."""
+    """Add --auth-file and --auth, which store `Identities` in `options.auth`."""
     parser.add_argument(
         "--auth-file",
         dest="auth",
         type=_from_file,
-        action=_Add,
+        action=_AppendIdentities,
         default=argparse.SUPPRESS,
         metavar="FILE",
         help="a file of credentials, with lines such as digest:user:password; - is standard input. The variable"
@@ -75,7 +75,7 @@ def add_argument(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--auth",
         type=_from_flag,
-        action=_Add,
+        action=_AppendIdentities,
         default=_Variable(os.environ.get(VARIABLE, "")),
         metavar="SCHEME:CREDENTIAL",
         help="a credential on the command line, where every user of this machine can see it",
@@ -83,13 +83,13 @@ def add_argument(parser: argparse.ArgumentParser) -> None:
 
 
 class _Variable(str):
-    """Its text, which argparse hands to the flag's type where no flag is given."""
+    """Marks the environment variable's text. It is the default of --auth, so argparse passes it to `_from_flag`."""
 
     __slots__ = ()
 
 
-class _Add(argparse.Action):
-    """Several flags add up."""
+class _AppendIdentities(argparse.Action):
+    """An argparse action that accumulates the identities of repeated flags."""
 
     def __call__(
         self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any, option: str | None = None
@@ -101,7 +101,7 @@ class _Add(argparse.Action):
 
 
 def _from_flag(text: str) -> Identities:
-    """Raises ArgumentTypeError, as all of these do."""
+    """Parse the value of --auth or of the variable. Raises ArgumentTypeError, as do the functions below."""
     if isinstance(text, _Variable):
         return Identities(_read(decoding.lines(text), VARIABLE), is_from_flag=False)
     scheme, colon, rest = text.partition(":")
@@ -133,14 +133,14 @@ def _from_stream(file: BinaryIO, name: str) -> list[tuple[str, bytes]]:
     identities = _read(decoding.lines(decoding.decode(content)), name)
     if not identities:
         raise argparse.ArgumentTypeError(f"{name}: there is no credential in it; give lines of {_FORM}")
-    _warn_of_readers(file, name)
+    _warn_if_readable_by_others(file, name)
     return identities
 
 
 def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
     identities = []
     for number, line in enumerate(lines, 1):
-        text = line.lstrip(" \t\ufeff")  # a mark stands there where two files were joined
+        text = line.lstrip(" \t\ufeff")  # Concatenated files can have a byte-order mark on any line.
         if not text or text.startswith("#"):
             continue
         if not decoding.is_sound(text) or "\0" in text:
@@ -152,7 +152,7 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
     return identities
 
 
-def _warn_of_readers(file: BinaryIO, name: str) -> None:
+def _warn_if_readable_by_others(file: BinaryIO, name: str) -> None:
     status = os.fstat(file.fileno())
     if stat.S_ISREG(status.st_mode) and status.st_mode & 0o044:
-        terminal.complain(f"warning: {name} can be read by others than its owner; run chmod 600 on it")
+        terminal.complain(f"warning: {name} can be read by other users; run chmod 600 on it")

@@ -1,4 +1,4 @@
-"""`zkstore diff`: two trees compared: of two moments, two directories, backups or snapshots, or live servers."""
+"""`zkstore diff`: compares two trees, from data directories, backups or snapshots at any zxid, or from live servers."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\
 A and B are data directories (their servers may be running), folders below snapshots/, backups, or servers as HOST:PORT.
-Add @ZXID or @TIME to a directory or a backup to choose a moment. Or name only A, and two moments with --from and --to.
+Add @ZXID or @TIME to a directory or a backup to choose an earlier state. Or name only A, with --from and --to.
 
 The output marks each path: + is only in B, - is only in A, and ~ differs. The command compares data, ACLs and kinds.
 It compares ephemeral znodes, Stats and /zookeeper only if an option asks for them.
@@ -52,14 +52,19 @@ _SIGNS: Final = {"added": ("+", "green"), "removed": ("-", "red"), "changed": ("
 
 
 class _Side(NamedTuple):
-    """One of the two trees. `tells_kinds`: containers and TTL znodes can be told from others; `tells_digests`: ACLs are
-    as they are stored; `is_there`: the znode asked for is."""
+    """One of the two trees to compare.
+
+    Attributes:
+        has_kinds: containers and TTL znodes can be distinguished from other znodes.
+        has_digests: the password digests in its ACLs are not redacted.
+        has_path: the requested znode exists in it.
+    """
 
     name: str
     slices: Iterable[Rows]
-    tells_kinds: bool = True
-    tells_digests: bool = True
-    is_there: bool = True
+    has_kinds: bool = True
+    has_digests: bool = True
+    has_path: bool = True
     znodes: int | None = None
 
 
@@ -78,12 +83,12 @@ def main(arguments: list[str]) -> int:
             damage: list[list[Any]] = []
             before = _open(first, path, options, stack, damage)
             after = _open(second, path, options, stack, damage)
-            if not (before.is_there or after.is_there):
+            if not (before.has_path or after.has_path):
                 raise StorageError(f"there is no {path_text(path)} in {before.name}, and none in {after.name}")
             is_different = _print(before, after, path, options, screen)
             screen.finish()
-            if troubles := [str(error) for errors in damage for error in errors]:
-                for message in troubles[:20]:
+            if problems := [str(error) for errors in damage for error in errors]:
+                for message in problems[:20]:
                     terminal.complain(f"zkstore diff: damage: {message}")
                 return 2
             return 1 if is_different else 0
@@ -106,7 +111,7 @@ def _open(
     stack: ExitStack,
     damage: list[list[Any]],
 ) -> _Side:
-    """One side. Raises StorageError, and what a client may raise."""
+    """Open one side of the comparison. Raises StorageError, or any of the client's errors."""
     if isinstance(place, str):
         name, moment = _split(place)
     else:
@@ -116,11 +121,11 @@ def _open(
             raise StorageError(
                 "a live server is compared as it is now",
                 where=name,
-                advice=f"For another moment compare a backup: `zkstore backup --at {quote(moment)} {name} FILE`",
+                advice=f"For an earlier state, compare a backup: `zkstore backup --at {quote(moment)} {name} FILE`",
             )
-        rows, tells_digests = trio.run(_read_live, name, path, options)
+        rows, has_digests = trio.run(_read_live, name, path, options)
         slices = (rows[first : first + _SLICE_ZNODES] for first in range(0, len(rows), _SLICE_ZNODES))
-        return _Side(name, slices, False, tells_digests, is_there=bool(rows), znodes=len(rows))
+        return _Side(name, slices, False, has_digests, has_path=bool(rows), znodes=len(rows))
     is_first = name in (options.a, _split(options.a)[0])
     log_directory = options.log_directory if is_first else None
     source = stack.enter_context(open_source(Path(name), log_directory=log_directory))
@@ -130,12 +135,12 @@ def _open(
     view = source.view(source.moment(None) if moment is None else resolve(moment))
     znodes = view.znodes_expected if path == ROOT else None
     return _Side(
-        f"{name}@{zxids.text(view.zxid)}", view.slices(path), is_there=view.get(path) is not None, znodes=znodes
+        f"{name}@{zxids.text(view.zxid)}", view.slices(path), has_path=view.get(path) is not None, znodes=znodes
     )
 
 
 def _split(place: str) -> tuple[str, str | None]:
-    """A place and the moment after it; a name with an at-sign in it is taken as it is."""
+    """Split NAME@ZXID or NAME@TIME. An existing path that contains an @ is not split."""
     name, at, moment = place.rpartition("@")
     if not at or Path(place).exists():
         return place, None
@@ -143,7 +148,7 @@ def _split(place: str) -> tuple[str, str | None]:
 
 
 async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> tuple[list[tuple[bytes, bytes]], bool]:
-    """The subtree's (path, record) in the order of paths, and whether its ACLs show their digests."""
+    """Return a live subtree as sorted (path, record) pairs, and whether the digests in its ACLs are visible."""
     call_trouble.warn_if_nothing_listens(servers)
     async with connect(servers, auth=options.auth, dial=dialler(options)) as client:
         await client.sync()
@@ -153,7 +158,7 @@ async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> 
 
 
 def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> bool:
-    """All differences; whether there were any."""
+    """Print all differences, and return whether there were any."""
     counts = dict.fromkeys(_SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
     is_own = is_zookeepers(path)
@@ -162,8 +167,8 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         after.slices,
         has_stats=options.stat,
         has_ephemerals=options.ephemerals or options.stat,
-        has_kinds=before.tells_kinds and after.tells_kinds,
-        has_digests=before.tells_digests and after.tells_digests,
+        has_kinds=before.has_kinds and after.has_kinds,
+        has_digests=before.has_digests and after.has_digests,
     ):
         if not is_own and not options.all and is_zookeepers(each.path):
             continue
@@ -236,10 +241,13 @@ def _parser() -> Parser:
     )
     parser.add_argument("b", metavar="B", nargs="?", help="the second tree")
     parser.add_argument(
-        "--from", dest="since", metavar="ZXID|TIME", help="without B: compare A as of this moment with A as of --to"
+        "--from",
+        dest="since",
+        metavar="ZXID|TIME",
+        help="without B: compare A as of this zxid or time with A as of --to",
     )
     parser.add_argument(
-        "--to", dest="until", metavar="ZXID|TIME", help="the later moment for --from (default: the newest)"
+        "--to", dest="until", metavar="ZXID|TIME", help="the end of the range that --from begins (default: the newest)"
     )
     parser.add_argument("--path", default="/", metavar="ZNODE", help="compare only this znode and its subtree")
     parser.add_argument(

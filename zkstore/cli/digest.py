@@ -1,4 +1,4 @@
-"""`zkstore digest`: what stands for a user and a password in `superDigest` and in ACLs."""
+"""`zkstore digest`: prints the digest of a user and password, for `superDigest` and for ACLs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code: 1 where there is no usable password or algorithm."""
+    """Run the command. The exit code is 1 if the password or the algorithm is unusable."""
     parser = Parser("digest", "Print the digest of a user's password, for superDigest or for an ACL.", epilog=_EPILOG)
     parser.add_argument("user", metavar="USER", help="the user's name, such as super")
     parser.add_argument("--digest-algorithm", metavar="NAME", help="SHA1 (default), SHA-256, SHA3-256 and others")
@@ -40,7 +40,7 @@ def main(arguments: list[str]) -> int:
         parser.error("USER is a name without a colon; type the password when asked, or pipe it in")
     try:
         algorithm = _algorithm(options.config, options.digest_algorithm)
-        password = _typed(options.user) if sys.stdin.isatty() else _piped()
+        password = _prompt_password(options.user) if sys.stdin.isatty() else _read_password()
         if not password:
             raise ZkStoreError("the password is empty; type one on a terminal, or pipe one in")
         if not decoding.is_sound(password):
@@ -53,16 +53,16 @@ def main(arguments: list[str]) -> int:
 
 
 def _algorithm(config: Path | None, flag: str | None) -> str:
-    """Only this setting is judged: the rest of the file may be unfinished, or meant for another machine."""
-    told = precedence.gather(config, {} if flag is None else {_ALGORITHM: flag}, os.environ)
-    stated = [given for source in told.sources for given in source.given if judging.field_of(given) == _ALGORITHM]
+    """Return the configured algorithm. Other settings are not validated: they may be meant for another machine."""
+    gathered = precedence.gather(config, {} if flag is None else {_ALGORITHM: flag}, os.environ)
+    stated = [given for source in gathered.sources for given in source.given if judging.field_of(given) == _ALGORITHM]
     return judging.parse({_ALGORITHM: stated[-1]}, [])[_ALGORITHM] if stated else DIGEST_ALGORITHM
 
 
-def _typed(user: str) -> str:
+def _prompt_password(user: str) -> str:
     try:
         password = getpass.getpass(f"Password for {terminal.on_a_line(user, sys.stderr)}: ")
-        if password and getpass.getpass("The same again: ") != password:
+        if password and getpass.getpass("Repeat the password: ") != password:
             raise ZkStoreError("the two passwords differ; try again")
     except EOFError:
         return ""
@@ -71,7 +71,7 @@ def _typed(user: str) -> str:
     return password
 
 
-def _piped() -> str:
+def _read_password() -> str:
     content = sys.stdin.buffer.read(_BYTES_MAX + 1)
     password = decoding.decode(content).rstrip("\r\n")
     if len(content) > _BYTES_MAX or "\n" in password:

@@ -1,4 +1,4 @@
-"""`zkstore downgrade`: have an ensemble write only what the release before reads, while it serves."""
+"""`zkstore downgrade`: makes a running ensemble write only formats that release 0.1.0 can read."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeOrder
 from zkstore.model.forget_orders import SUPER_ACL
 
 _EPILOG: Final = """\
-This command installs nothing and stops no server. It makes the servers write only what the release before can read.
-You can then replace them one at a time; `zkstore manual upgrade` has the steps. "The release before" is 0.1.0, the last
+This command installs nothing and stops no server. It makes the servers write only what release 0.1.0 can read.
+You can then replace them one at a time; `zkstore manual upgrade` has the steps. Release 0.1.0 is the last
 one with an older format. You don't need this command to go back to 0.2.0.
 
-The ensemble stays at the lower version until you run --cancel, or until all servers but one are replaced. A server
-alone stays there until you start this release again. If something prevents the downgrade, nothing changes:
+The ensemble stays at the lower version until you run --cancel, or until all servers but one are replaced. A
+standalone server stays there until you start this release again. If something prevents the downgrade, nothing changes:
   - A server is down. Start it as it was, so that it learns the lower version.
   - A queue's sequence numbers have passed 2147483647. Move the queue to a new znode, and delete the old one. Later,
-    stop each server with SIGTERM: it then drops the part of its history that the release before cannot read.
+    stop each server with SIGTERM: it then drops the part of its history that release 0.1.0 cannot read.
 
 You must be the user super (`zkstore manual security`). Without that password, set zkstore.upgradeHold=true on all
 servers and restart them one by one. The leader lowers the version when the last one is back.
@@ -39,7 +39,7 @@ examples:
   zkstore downgrade zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth
   zkstore downgrade zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth --cancel
 """
-_LOOK_EVERY_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.1
 _CONNECT_TIMEOUT_MS: Final = 10_000
 
 
@@ -53,10 +53,10 @@ def main(arguments: list[str]) -> int:
         terminal.complain(f"zkstore downgrade: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore downgrade: stopped; --cancel takes back what was begun")
+        terminal.complain("zkstore downgrade: stopped; run it with --cancel to withdraw the request")
         return 1
-    for hindrance in hindrances:
-        terminal.complain(f"zkstore downgrade: {hindrance}")
+    for obstacle in hindrances:
+        terminal.complain(f"zkstore downgrade: {obstacle}")
     terminal.say(outcome)
     return 1 if hindrances else 0
 
@@ -64,32 +64,32 @@ def main(arguments: list[str]) -> int:
 async def _run(
     servers: str, auth: Iterable[tuple[str, bytes]], tls: ssl.SSLContext | None, wait_s: float | None
 ) -> tuple[str, tuple[str, ...]]:
-    """Order it, and wait that long; or take it back, if `wait_s` is None."""
+    """Request the downgrade and wait up to `wait_s` for it, or cancel it if `wait_s` is None."""
     dial = dial_tcp if tls is None else dial_tls(tls)
     call_trouble.warn_if_nothing_listens(servers)
     async with connect(servers, auth=list(auth), dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
         await demand_super(client, "have servers go back to the release before")
-        return await _cancel(client) if wait_s is None else await _order(client, wait_s)
+        return await _cancel(client) if wait_s is None else await _request(client, wait_s)
 
 
-async def _order(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]:
-    """What came of it, and what hinders it; then the order is taken back."""
+async def _request(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]:
+    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw the request."""
     try:
         await make_parent(client, DOWNGRADE.decode())
         await client.create(ORDER.decode(), downgrade_order.encode(DowngradeOrder(who())), acl=SUPER_ACL)
     except NodeExistsError:
-        pass  # The order may be this command's, or left by an earlier one that did not wait.
+        pass  # This command, or an earlier one that did not wait, has already made the request.
     except InvalidAclError:
         raise ClientError(
-            "the leader runs the release before already, or Apache ZooKeeper; go on with the other servers"
+            "the leader already runs release 0.1.0, or Apache ZooKeeper; go on with the other servers"
         ) from None
     hindrances: tuple[str, ...] | None = None
     with trio.move_on_after(wait_s):
         while hindrances != ():
-            await trio.sleep(_LOOK_EVERY_S)
+            await trio.sleep(_POLL_INTERVAL_S)
             hindrances = downgrade_order.decode((await client.get(ORDER.decode()))[0]).hindrances
     if hindrances == ():
-        return "servers can go back to the release before now, one at a time; --cancel takes that back", ()
+        return "servers can go back to the release before now, one at a time; --cancel reverses this", ()
     await _cancel(client)
     return "nothing was changed", hindrances or ("no leader has accepted the downgrade in time",)
 
@@ -99,11 +99,11 @@ async def _cancel(client: Client) -> tuple[str, tuple[str, ...]]:
         await client.transaction().delete(ORDER.decode()).delete(DOWNGRADE.decode()).commit()
     except NoNodeError:
         return "there is no downgrade to be taken back", ()
-    return "taken back: the ensemble goes over to the newest version again, once all its servers can", ()
+    return "cancelled: the ensemble returns to the newest version once all its servers support it", ()
 
 
 def _parser() -> Parser:
-    parser = Parser("downgrade", "Prepare a running ensemble for going back to the release before.", epilog=_EPILOG)
+    parser = Parser("downgrade", "Prepare a running ensemble for going back to release 0.1.0.", epilog=_EPILOG)
     parser.add_argument(
         "servers",
         nargs="?",

@@ -1,7 +1,7 @@
-"""Asking the servers of an ensemble how they are, by four-letter words, and comparing what they say.
+"""Queries an ensemble's servers with four-letter words, and compares their responses.
 
-Only `srvr` is answered by every server. Where `mntr`, `hash` and `dirs` are not among 4lw.commands.whitelist, a server
-of this machine tells the same at its HTTP port. For a remote server those figures stay empty.
+Only `srvr` is allowed on every server. If `mntr`, `hash` and `dirs` are not in 4lw.commands.whitelist, a local server
+is queried on its HTTP port instead. For a remote server, those fields stay empty.
 """
 
 from __future__ import annotations
@@ -24,39 +24,39 @@ from zkstore.zones import numbered
 
 NOT_SERVING: Final = "not serving: it has no leader, or its disk takes no writes; its log says which"
 
-_SILENT: Final = "no answer"
+_NO_RESPONSE: Final = "no answer"
 _NOT_LISTED: Final = "not in the whitelist"
 _WORDS: Final = ("srvr", "mntr", "hash", "dirs")
-_ANSWER_BYTES_MAX: Final = 16 << 20
+_RESPONSE_BYTES_MAX: Final = 16 << 20
 _RECEIVE_BYTES: Final = 1 << 16
 _ZKSTORE_ONLY: Final = re.compile("zk_(version_|downgrade_|ensemble_version|can_go_back)")
-"""What an observer of Apache's servers says of zkstore's own ensembles: it is in none."""
+"""Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
 
 _RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
 
 
 @dataclass(slots=True)
 class SurveyedServer:
-    """What one server said; None where it did not.
+    """One server's status. A field is None if the server did not report it.
 
     Attributes:
-        trouble: why it said nothing; all else is empty then.
+        trouble: why the server gave no status. If set, the other fields are empty.
         mode: leader, follower, observer, standalone or read-only.
-        zxid: the last one that it has applied.
-        lag: txns that the leader had applied and it had not when they were asked; None where they cannot be counted.
-        history_bytes, history_bytes_max: what its history takes on disk, and how much that may be.
-        history_zxid, history_s: as of when the tree can still be seen, and how long ago that was.
-        digests: of its tree, by zxid.
-        agrees: whether its tree was the leader's at the last zxid that both know; None where there is none.
-        release: of zkstore.
-        version_least, version_most: what it speaks with other servers, and whether it has the ensemble stay where it
-            is (`version_held`).
-        downgrade_ordered: whether `zkstore downgrade` keeps the ensemble where it is.
-        ensemble_version: what the ensemble may write.
-        can_go_back: whether servers can go back to the release before.
-        voters: how many its ensemble has.
-        compiled, extension: whether it uses the C extension, and the word for that or for why not.
-        data_dir: of a server that was found on this machine.
+        zxid: the last zxid that it has applied.
+        lag: how many txns it was behind the leader, or None if that cannot be computed.
+        history_bytes, history_bytes_max: the disk space that its history uses, and the budget for it.
+        history_zxid, history_s: the oldest zxid in its history, and that zxid's age.
+        digests: its tree's digests, by zxid.
+        agrees: whether its digest equals the leader's at their last common zxid, or None if they have none.
+        release: the zkstore release that it runs.
+        version_least, version_most: the range of ensemble versions that it supports.
+        version_held: whether it holds the ensemble at its current version (zkstore.upgradeHold).
+        downgrade_ordered: whether `zkstore downgrade` holds the ensemble at the lower version.
+        ensemble_version: the format version that the ensemble may write.
+        can_go_back: whether servers can be rolled back to release 0.1.0.
+        voters: the number of voters in its ensemble.
+        compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
+        data_dir: its data directory, if the server was found on this machine.
     """
 
     address: str
@@ -88,7 +88,7 @@ class SurveyedServer:
 
 
 class Survey(NamedTuple):
-    """All servers, and what is wrong with them together, a line each."""
+    """The status of a group of servers, and one line for each problem that was found."""
 
     servers: list[SurveyedServer]
     findings: list[str]
@@ -101,53 +101,55 @@ async def survey(
     http_ports: Mapping[Address, Address] | None = None,
     may_lack_leader: bool = False,
 ) -> Survey:
-    """Ask all servers at the same time; at their `http_ports` for what they do not answer as a word.
+    """Query all servers concurrently, falling back to `http_ports` for words that are not whitelisted.
 
-    With `may_lack_leader` these are not meant to be the whole ensemble.
+    `may_lack_leader` means that the addresses need not cover the whole ensemble.
     """
     answers: dict[Address, SurveyedServer] = {}
 
-    async def ask(address: Address) -> None:
-        answers[address] = await _ask(address, tls, timeout_s, (http_ports or {}).get(address))
+    async def query(address: Address) -> None:
+        answers[address] = await _query_server(address, tls, timeout_s, (http_ports or {}).get(address))
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
-            nursery.start_soon(ask, address)
+            nursery.start_soon(query, address)
     servers = [answers[address] for address in addresses]
     findings = compare(servers, may_lack_leader=may_lack_leader)
-    if tls is None and all((server.trouble or "").startswith(_SILENT) for server in servers):
+    if tls is None and all((server.trouble or "").startswith(_NO_RESPONSE) for server in servers):
         findings.append("if these ports speak TLS, add --tls: a TLS port does not answer plain text")
     return Survey(servers, findings)
 
 
-async def _ask(address: Address, tls: ssl.SSLContext | None, timeout_s: float, http: Address | None) -> SurveyedServer:
+async def _query_server(
+    address: Address, tls: ssl.SSLContext | None, timeout_s: float, http: Address | None
+) -> SurveyedServer:
     words: dict[str, str] = {}
     try:
         with trio.fail_after(timeout_s):
             for word in _WORDS:
-                words[word] = await _answer(address, tls, word)
+                words[word] = await _send_command(address, tls, word)
     except trio.TooSlowError:
-        return SurveyedServer(str(address), f"{_SILENT} within {timeout_s:g} s")
-    except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError for what cannot be a name.
+        return SurveyedServer(str(address), f"{_NO_RESPONSE} within {timeout_s:g} s")
+    except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError: an invalid host name.
         return SurveyedServer(str(address), call_trouble.why(error))
     if http is not None:
         with trio.move_on_after(timeout_s), suppress(OSError, trio.BrokenResourceError, ValueError, LookupError):
             for word in [word for word in _WORDS if _NOT_LISTED in words[word]]:
-                answer = await _answer(http, None, f"GET /commands/{word} HTTP/1.0\r\nHost: {http}\r\n\r\n")
+                answer = await _send_command(http, None, f"GET /commands/{word} HTTP/1.0\r\nHost: {http}\r\n\r\n")
                 words[word] = _as_word(word, json.loads(answer.partition("\r\n\r\n")[2]))
     return read(str(address), words)
 
 
 def _as_word(word: str, fields: Mapping[str, Any]) -> str:
-    """An admin command's answer in the form of the four-letter word with the same name."""
+    """Convert an admin command's JSON response to the output of the four-letter word with the same name."""
     if word == "hash":
         return "".join(f"{each['zxid']:x}: {each['digest']}\n" for each in fields["digests"])
     form = "zk_{}\t{}\n" if word == "mntr" else "{}: {}\n"
     return "".join(form.format(*field) for field in fields.items())
 
 
-async def _answer(address: Address, tls: ssl.SSLContext | None, word: str) -> str:
-    """Each word has a connection of its own, which the server closes after the answer. Raises OSError."""
+async def _send_command(address: Address, tls: ssl.SSLContext | None, word: str) -> str:
+    """Send one command on a new connection, and read until the server closes it. Raises OSError."""
     stream: trio.abc.Stream = await trio.open_tcp_stream(numbered(address.host), address.port)
     if tls is not None:
         stream = trio.SSLStream(stream, tls, server_hostname=address.host, https_compatible=True)
@@ -156,18 +158,18 @@ async def _answer(address: Address, tls: ssl.SSLContext | None, word: str) -> st
         await stream.send_all(word.encode())
         while chunk := await stream.receive_some(_RECEIVE_BYTES):
             answer += chunk
-            if len(answer) > _ANSWER_BYTES_MAX:
-                raise OSError(f"its answer to {word} does not end; is it a ZooKeeper server?")
+            if len(answer) > _RESPONSE_BYTES_MAX:
+                raise OSError(f"its response to {word} is too long; is it a ZooKeeper server?")
     finally:
         await trio.aclose_forcefully(stream)
     return answer.decode("utf-8", "replace")
 
 
-# --- what the answers say -------------------------------------------------------------------------
+# --- parsing and comparing the responses ----------------------------------------------------------
 
 
 def read(address: str, words: Mapping[str, str]) -> SurveyedServer:
-    """One server's answers, by word."""
+    """Parse one server's responses, which are keyed by four-letter word."""
     srvr = dict(line.split(": ", 1) for line in words["srvr"].splitlines() if ": " in line)
     if "Mode" not in srvr:
         answer = " ".join(words["srvr"].split())
@@ -177,8 +179,9 @@ def read(address: str, words: Mapping[str, str]) -> SurveyedServer:
     agrees = None
     if mntr.get("zk_observes_apache") == "1":
         mntr = {name: value for name, value in mntr.items() if not _ZKSTORE_ONLY.match(name)}
-        # It compares its tree with the leader's itself, txn by txn. Whether a difference is healed it does not say.
-        agrees = (_truth(mntr.get("zk_digests_compared")) and not _truth(mntr.get("zk_digests_differing"))) or None
+        # The observer itself compares its tree with the leader's after each txn. It does not report whether a mismatch
+        # was repaired later, so a mismatch leaves the result unknown.
+        agrees = (_boolean(mntr.get("zk_digests_compared")) and not _boolean(mntr.get("zk_digests_differing"))) or None
     dirs = dict(line.split(": ", 1) for line in words["dirs"].splitlines() if ": " in line)
     sizes = [_number(dirs.get(name)) for name in ("datadir_size", "logdir_size")]
     zxid = _number(srvr.get("Zxid"), 16)
@@ -202,10 +205,10 @@ def read(address: str, words: Mapping[str, str]) -> SurveyedServer:
         release=release[1] if (release := _RELEASE.search(srvr.get("Zookeeper version", ""))) else None,
         version_least=_number(mntr.get("zk_version_least")),
         version_most=_number(mntr.get("zk_version_most")),
-        version_held=_truth(mntr.get("zk_version_held")),
-        downgrade_ordered=_truth(mntr.get("zk_downgrade_ordered")),
+        version_held=_boolean(mntr.get("zk_version_held")),
+        downgrade_ordered=_boolean(mntr.get("zk_downgrade_ordered")),
         ensemble_version=_number(mntr.get("zk_ensemble_version")),
-        can_go_back=_truth(mntr.get("zk_can_go_back")),
+        can_go_back=_boolean(mntr.get("zk_can_go_back")),
         voters=_number(mntr.get("zk_quorum_size")),
         compiled=None if extension is None else extension is ExtensionState.USED,
         extension=extension,
@@ -220,7 +223,7 @@ def _number(text: str | None, base: int = 10) -> int | None:
         return None
 
 
-def _truth(text: str | None) -> bool | None:
+def _boolean(text: str | None) -> bool | None:
     number = _number(text)
     return None if number is None else bool(number)
 
@@ -236,7 +239,7 @@ def _digests(text: str) -> dict[int, str]:
 
 
 def compare(servers: Sequence[SurveyedServer], *, may_lack_leader: bool = False) -> list[str]:
-    """Fill in what only the comparison shows; what is wrong, a line each."""
+    """Set each server's `lag` and `agrees`, and return one line for each problem."""
     findings = [f"{server.address}: {server.trouble}" for server in servers if server.trouble]
     serving = [server for server in servers if server.trouble is None]
     leaders = [server for server in serving if server.mode == "leader"]
@@ -244,18 +247,20 @@ def compare(servers: Sequence[SurveyedServer], *, may_lack_leader: bool = False)
         findings.append(
             "several servers lead: " + ", ".join(f"{each.address} (epoch {each.epoch})" for each in leaders)
         )
-    alone = [server for server in serving if server.mode == "standalone"]
-    led = ("observer", "follower") if may_lack_leader else ("observer",)  # These serve only while a server leads.
-    is_beside = bool(serving) and all(server.mode in led for server in serving)
-    if not leaders and not is_beside and (not alone or len(servers) > 1):
+    standalone = [server for server in serving if server.mode == "standalone"]
+    learner_modes = (
+        ("observer", "follower") if may_lack_leader else ("observer",)
+    )  # These modes imply that a leader exists.
+    has_unlisted_leader = bool(serving) and all(server.mode in learner_modes for server in serving)
+    if not leaders and not has_unlisted_leader and (not standalone or len(servers) > 1):
         findings.append("none of these servers leads")
     findings += [
-        f"{server.address}: serves reads only, of what it had when it lost its leader"
+        f"{server.address}: has lost its leader, and serves only reads, which may be stale"
         for server in serving
         if server.mode == "read-only"
     ]
-    if alone and len(servers) > 1:
-        findings.append("no ensemble: " + ", ".join(server.address for server in alone) + " stands alone")
+    if standalone and len(servers) > 1:
+        findings.append("no ensemble: " + ", ".join(server.address for server in standalone) + " runs standalone")
     if serving:
         reference = max(leaders, key=lambda leader: leader.epoch or 0) if leaders else serving[0]
         for server in serving:

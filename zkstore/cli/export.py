@@ -1,4 +1,4 @@
-"""`zkstore export`: write a tree for Apache ZooKeeper, or as lines of JSON for any program."""
+"""`zkstore export`: writes a tree as an Apache ZooKeeper data directory, or as JSON lines."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SOURCE is a data directory (its server may be running), a folder below its snaps
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
-                   A name that ends in .gz gives a gzip file. Only you can read it, as it holds sessions' passwords.
+                   A name that ends in .gz gives a gzip file. Only you can read it, as it holds session passwords.
 
 Exit code 0: the export is complete; 1: it failed, and nothing was written; 2: wrong usage.
 
@@ -101,7 +101,7 @@ def _write_apache(
 def _write_lines(
     options: argparse.Namespace, source: Source, content: Content, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    """Nothing is said where the lines themselves go to stdout."""
+    """Export as JSON lines and return the report, which is empty if the lines go to stdout."""
     if str(options.out) == "-":
         for line in jsonlines.lines(content, _epochs(source), (lambda _: None) if sys.stdout.isatty() else progress):
             sys.stdout.buffer.write(line)
@@ -120,7 +120,7 @@ def _write_lines(
 
 
 def _epochs(source: Source) -> Epochs:
-    """A single snapshot does not tell; the zxids in it do."""
+    """Return the source's epochs. A single snapshot stores none, but its zxids imply them."""
     return source.facts.epochs or Epochs(0, 0)
 
 
@@ -138,7 +138,7 @@ def _parser() -> Parser:
     parser = Parser("export", "Write a tree for Apache ZooKeeper, or as lines of JSON for any program.", epilog=_EPILOG)
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a data directory, a snapshot folder or a backup")
     parser.add_argument("out", type=Path, metavar="OUT", help="a new directory (apache), a new file or - (jsonl)")
-    parser.add_argument("--format", choices=("apache", "jsonl"), required=True, help="for whom")
+    parser.add_argument("--format", choices=("apache", "jsonl"), required=True, help="the output format")
     parser.add_argument("--at", metavar="ZXID|TIME", help="export the tree as of this zxid or time (default: now)")
     parser.add_log_directory()
     parser.add_json()

@@ -1,4 +1,4 @@
-"""`zkstore failpoints`: list the places where a test may have a server crash, wait or fail."""
+"""`zkstore failpoints`: lists the places where a test can make a server crash, wait or fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`zkstore forget`: take what a znode held before out of the history for good."""
+"""`zkstore forget`: permanently erases a znode's earlier data from history."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ forgotten.
 You must be the user super (`zkstore manual security`). A server that is down forgets when it is back. --data-dir works
 on the directory of a stopped server; in an ensemble, run it on each server's directory.
 
-Backups, exports and copies keep the old data. The disk may keep it for a while, too: the files are written anew, but
+Backups, exports and copies keep the old data. The disk may keep it for a while, too: the files are rewritten, but
 the space of the old ones is not wiped.
 
 Exit code 0: the data is forgotten, or there was none; 1: it is not forgotten everywhere yet; 2: wrong usage.
@@ -41,7 +41,7 @@ examples:
 
 
 class ForgetResult(NamedTuple):
-    """What came of it: reports by server's id, 0 for a directory, and the servers that have not reported yet."""
+    """The reports by server id (0 for an offline directory), and the ids of servers that have not reported yet."""
 
     reports: Mapping[int, ForgetReport]
     missing: Collection[int] = ()
@@ -62,7 +62,7 @@ def main(arguments: list[str]) -> int:
         return 1
     except KeyboardInterrupt:
         rest = (
-            "running servers finish what was begun"
+            "running servers will finish any request that they received"
             if options.data_dir is None
             else "run the command once more: some files may still have the old data, and do not fit the others"
         )
@@ -81,9 +81,11 @@ def _path(text: str) -> bytes:
     try:
         paths.check(path)
     except BadArgumentsError:
-        raise ConfigError(f"{text!r} is no path of a znode; it begins with a slash, and ends with a name") from None
+        raise ConfigError(f"{text!r} is not a znode path; a path begins with a slash and ends with a name") from None
     if is_zookeepers(path):
-        raise ConfigError(f"{text}: the past of ZooKeeper's own znodes stays, because other data depends on it")
+        raise ConfigError(
+            f"{text}: the history of ZooKeeper's own znodes cannot be erased, because other data depends on it"
+        )
     return path
 
 
@@ -98,7 +100,7 @@ def _offline(options: argparse.Namespace, path: bytes) -> ForgetResult:
 
 
 def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
-    from zkstore.cli import forget_remote  # the client; a directory needs none
+    from zkstore.cli import forget_remote  # Imports the client, which --data-dir does not need.
 
     tls = tls_context(options)
     wanted = Wanted(path, options.recursive)
@@ -107,7 +109,7 @@ def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
 
 
 def who() -> str:
-    """The user and machine that give the order, for the note that stays."""
+    """Return the local user and host name, which are recorded as the author of a request."""
     try:
         user = getpass.getuser()
     except (KeyError, OSError):
@@ -132,7 +134,7 @@ def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
         missing = ", ".join(map(str, sorted(result.missing)))
         lines.append(f"not yet: server {missing}; it forgets by itself when it is back or less busy")
     for path in sorted({path for report in result.reports.values() for path in report.still_there}):
-        lines.append(f"note: {path} holds today what it held in a forgotten version; write something new there")
+        lines.append(f"note: {path} still holds the data of a forgotten version; write something new there")
     for server_id, report in sorted(result.reports.items()):
         at = f"server {server_id}: " if options.data_dir is None else ""
         lines += [f"note: {at}{copy} is a copy that mentions it, too, and was left alone" for copy in report.copies]
@@ -149,7 +151,7 @@ def _value(path: str, result: ForgetResult) -> dict[str, object]:
 
 
 def _parser() -> Parser:
-    parser = Parser("forget", "Erase a znode's earlier data from history, for good.", epilog=_EPILOG)
+    parser = Parser("forget", "Erase a znode's earlier data from history permanently.", epilog=_EPILOG)
     parser.add_argument("path", metavar="PATH", help="the znode's path; it may have been deleted")
     parser.add_argument(
         "-R", "--recursive", action="store_true", help="also forget the earlier data of all znodes below PATH"

@@ -1,4 +1,4 @@
-"""An order to forget, given to running servers: written into their tree, where each says that it is done."""
+"""Runs `zkstore forget` on live servers. The request is a znode, and each server adds its report as a child."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetReport
 from zkstore.model.forgetting import SCRATCH_BYTES, Wanted
 from zkstore.zab import membership
 
-_LOOK_EVERY_S: Final = 0.2
+_POLL_INTERVAL_S: Final = 0.2
 _CONNECT_TIMEOUT_MS: Final = 10_000
 _CONFIG: Final = "/zookeeper/config"
 
@@ -25,7 +25,7 @@ _CONFIG: Final = "/zookeeper/config"
 def forget(
     servers: str, auth: Iterable[tuple[str, bytes]], tls: ssl.SSLContext | None, wanted: Wanted, who: str, wait_s: float
 ) -> tuple[dict[int, ForgetReport], list[int]]:
-    """What the servers report, by their ids, and which did not report within `wait_s`. Raises ZkStoreError."""
+    """Return the reports by server id, and the servers that did not report within `wait_s`. Raises ZkStoreError."""
     return trio.run(_forget, servers, list(auth), tls, wanted, who, wait_s)
 
 
@@ -40,27 +40,27 @@ async def _forget(
     dial = dial_tcp if tls is None else dial_tls(tls)
     call_trouble.warn_if_nothing_listens(addresses)
     async with connect(addresses, auth=auth, dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
-        await demand_super(client, "take something out of the history")
+        await demand_super(client, "erase data from history")
         name = secrets.token_hex(8)
-        await _order(client, name, wanted, who)
+        await _request(client, name, wanted, who)
         config, _ = await client.get(_CONFIG)
         members = set(membership.parse(config).by_id) if config else set()
         reports: dict[int, ForgetReport] = {}
         with trio.move_on_after(wait_s):
             while not reports or not members <= reports.keys():
-                await trio.sleep(_LOOK_EVERY_S)
+                await trio.sleep(_POLL_INTERVAL_S)
                 reports |= await _reports(client, name, reports)
                 if any(report.is_alone for report in reports.values()):
-                    return reports, []  # its tree may name members of long ago
+                    return reports, []  # A standalone server's config znode may still list former members.
         return reports, sorted(members - reports.keys())
 
 
 async def demand_super(client: Client, what: str) -> None:
-    """Raise ClientError unless the client is the user super: no other may do `what`."""
+    """Raise ClientError unless the client is the user super. `what` names the operation for the message."""
     try:
         identities = await client.who_am_i()
     except UnimplementedError:
-        return  # an older server; it will refuse by itself
+        return  # An older server lacks whoAmI. It will reject the operation itself.
     if not any(identity.scheme == "super" for identity in identities):
         raise ClientError(
             f"only the user super may {what}; log in with --auth-file or ZKSTORE_AUTH (see `zkstore manual security`)"
@@ -68,8 +68,10 @@ async def demand_super(client: Client, what: str) -> None:
 
 
 async def make_parent(client: Client, path: str) -> None:
-    """A znode for orders, in which only the user super may give one, or take it back. Raises InvalidAclError where the
-    leader is of the first release."""
+    """Create the parent znode for requests, with an ACL that lets only the user super add or remove one.
+
+    Raises InvalidAclError if the leader runs release 0.1.0.
+    """
     try:
         await client.create(path, acl=SUPER_ACL)
     except NodeExistsError:
@@ -77,8 +79,8 @@ async def make_parent(client: Client, path: str) -> None:
             await client.set_acl(path, SUPER_ACL)
 
 
-async def _order(client: Client, name: str, wanted: Wanted, who: str) -> None:
-    """Give the order, in one transaction with the random data that belongs to it."""
+async def _request(client: Client, name: str, wanted: Wanted, who: str) -> None:
+    """Write the request, in one transaction with the random scratch data that belongs to it."""
     path, scratch = forget_orders.path_of(name).decode(), forget_orders.scratch_of(name).decode()
     try:
         await make_parent(client, FORGOTTEN.decode())
@@ -98,7 +100,7 @@ async def _order(client: Client, name: str, wanted: Wanted, who: str) -> None:
 
 
 async def _reports(client: Client, name: str, known: dict[int, ForgetReport]) -> dict[int, ForgetReport]:
-    """The reports that are new."""
+    """Fetch the reports that are not in `known` yet."""
     path = forget_orders.path_of(name).decode()
     new_reports = {}
     for server_id in map(int, await client.children(path)):

@@ -1,12 +1,13 @@
-"""A process between `zkstore lock` and its command. It ends the command's processes when they may no longer run.
+"""The supervisor process of `zkstore lock`, which terminates the user's command once the lock may be lost.
 
-    zkstore lock ── guardian ── command ── its children
+    zkstore lock ── supervisor ── command ── its children
 
-`zkstore lock` cannot do that itself, because it may be killed or stopped. So it keeps telling the guardian until when
-the lock is certain, and silence is enough to end the command. The guardian leaves the session, so that no signal for
-the job reaches it. The command stays in the job's process group, and so it uses the terminal as if it ran alone.
+`zkstore lock` cannot do this itself, because it may be killed or suspended. Instead it keeps sending the supervisor the
+deadline until which the lock is certainly held, and the supervisor acts when that deadline passes. The supervisor
+leaves the terminal session, so signals for the job do not reach it. The command stays in the job's process group, so it
+can use the terminal as if it had been started directly.
 
-Both sides send lines of JSON: a word and its argument.
+Each message in either direction is a line of JSON: a name and one argument.
 """
 
 from __future__ import annotations
@@ -27,21 +28,23 @@ from typing import Any, Final, NamedTuple
 from zkstore import system
 
 BY_SIGNAL: Final = 128
-"""Plus its number: the exit status that shells tell of a process that a signal has ended."""
+"""Shells report a process that was killed by a signal with this status plus the signal's number."""
 
-_CANNOT_RUN, _NOT_FOUND = 126, 127  # as in shells
-_LOOK_S: Final = 0.05
-_IDLE_LOOK_S: Final = 0.5  # `select` does not count the time for which the machine sleeps.
-_LEFTOVERS_S: Final = 10.0
-"""How long the children of a command that a signal has ended get for their clean-up, if the lock lasts."""
+_CANNOT_RUN, _NOT_FOUND = 126, 127  # the statuses that shells use
+_POLL_INTERVAL_S: Final = 0.05
+_IDLE_POLL_INTERVAL_S: Final = (
+    0.5  # Bounds each wait, because `select` does not count time while the machine is suspended.
+)
+_CLEANUP_TIMEOUT_S: Final = 10.0
+"""How long the children of a signalled command get to clean up, provided that the lock is still held."""
 
 
 class CommandEnd(NamedTuple):
-    """How the command has ended.
+    """The outcome of the user's command.
 
     Attributes:
-        was_ended: the guardian ended it, because the lock was no longer certain.
-        complaint: why it could not be started.
+        was_terminated: the supervisor terminated it, because the lock may have been lost.
+        start_error: why it could not be started.
     """
 
     status: int
@@ -50,9 +53,9 @@ class CommandEnd(NamedTuple):
 
 
 class Guardian:
-    """The guardian as `zkstore lock` sees it. Make it before any thread, since it forks.
+    """The parent's handle on the supervisor process. It forks, so create it before starting any thread.
 
-    `signal_mask` is what the command is to have blocked.
+    `signal_mask` is the set of signals that are blocked in the command.
     """
 
     def __init__(self, command: Sequence[str], signal_mask: Iterable[int]) -> None:
@@ -62,7 +65,7 @@ class Guardian:
         if not self._pid:
             try:
                 self._socket.close()
-                _Guarding(theirs, command, signal_mask).run()
+                _SupervisorLoop(theirs, command, signal_mask).run()
             except BaseException:  # noqa: BLE001 - The parent ends the command.
                 traceback.print_exc()
             finally:
@@ -70,27 +73,27 @@ class Guardian:
         theirs.close()
 
     def start(self, variables: dict[str, str], deadline_s: float, grace_s: float) -> None:
-        """Run the command until `deadline_s` of `system.clock_s`. Then comes SIGTERM, and `grace_s` later SIGKILL."""
+        """Start the command. It gets SIGTERM at `deadline_s` (on `system.clock_s`), and SIGKILL `grace_s` later."""
         _send(self._socket, "start", [variables, deadline_s, grace_s])
 
     def move_deadline(self, deadline_s: float) -> None:
         _send(self._socket, "deadline", deadline_s)
 
-    def pass_on(self, number: int, *, has_it: bool) -> None:
-        """A signal has come for the command. If it `has_it` already, the guardian only takes note."""
-        _send(self._socket, "signal", 0 if has_it else number)
+    def pass_on(self, number: int, *, already_delivered: bool) -> None:
+        """Forward a signal to the command. If it already has the signal, the supervisor only records the fact."""
+        _send(self._socket, "signal", 0 if already_delivered else number)
 
     def wait(self) -> CommandEnd | None:
-        """Wait for the command's end. None if the guardian has died; then this process has killed the command."""
+        """Wait for the command to exit. If the supervisor dies, kill the command and return None."""
         with suppress(OSError, ValueError), self._socket.makefile("rb") as lines:
             return CommandEnd(*json.loads(lines.readline())[1])
-        family = _Descendants()
-        while family.signal(signal.SIGKILL):
-            time.sleep(_LOOK_S)
+        descendants = _Descendants()
+        while descendants.signal(signal.SIGKILL):
+            time.sleep(_POLL_INTERVAL_S)
         return None
 
     def close(self) -> None:
-        """Let the guardian end, with the command if that still runs."""
+        """Shut down the supervisor, which terminates the command if it is still running."""
         with self._socket, suppress(OSError):
             self._socket.shutdown(socket.SHUT_WR)
         with suppress(ChildProcessError):
@@ -98,40 +101,41 @@ class Guardian:
 
 
 def _send(peer: socket.socket, word: str, argument: object) -> None:
-    with suppress(OSError):  # The other side's death shows where its lines are read.
+    with suppress(OSError):  # If the peer has died, the reading side notices that.
         peer.send(json.dumps([word, argument]).encode() + b"\n", socket.MSG_DONTWAIT)
 
 
 class _Descendants:
-    """All processes below this one. Where orphans cannot be adopted, it keeps those that it has once seen."""
+    """Tracks this process's descendants. It remembers those it has seen, for systems that cannot adopt orphans."""
 
     def __init__(self) -> None:
         self._known: set[int] = set()
 
     def signal(self, number: int, *also: int) -> bool:
-        """Send each a signal, and the processes `also` too. False if none is left."""
+        """Send a signal to all descendants and to the pids in `also`. Return False if there are none left."""
         parents = system.parents_of_processes()
         self._known &= parents.keys()
         generation = self._known | {os.getpid()}
         while generation := {pid for pid, parent in parents.items() if parent in generation} - self._known:
             self._known |= generation
-        for pid in sorted(self._known.union(also)):  # Parents first, as a rule: a shell would start its next command.
+        # Sorting usually puts parents first. Otherwise a shell would start its next command when its child dies.
+        for pid in sorted(self._known.union(also)):
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, number)
         return bool(self._known or also)
 
 
-class _Guarding:
-    """The guardian's own side."""
+class _SupervisorLoop:
+    """The main loop of the supervisor process."""
 
     def __init__(self, peer: socket.socket, command: Sequence[str], signal_mask: Iterable[int]) -> None:
         self._peer = peer
         self._command = command
         self._signal_mask = set(signal_mask)
         self._unread = b""
-        self._is_heard = True
+        self._is_peer_open = True
         self._process: subprocess.Popen[bytes] | None = None
-        self._family = _Descendants()
+        self._descendants = _Descendants()
         self._deadline_s = math.inf
         self._grace_s = 0.0
         self._was_signalled = False
@@ -143,8 +147,8 @@ class _Guarding:
 
     def run(self) -> None:
         try:
-            while self._process is None and self._is_heard:
-                self._listen(_IDLE_LOOK_S)
+            while self._process is None and self._is_peer_open:
+                self._poll(_IDLE_POLL_INTERVAL_S)
         except OSError as error:
             status = _NOT_FOUND if isinstance(error, FileNotFoundError) else _CANNOT_RUN
             _send(self._peer, "end", CommandEnd(status, complaint=f"cannot run {self._command[0]}: {error.strerror}"))
@@ -160,37 +164,37 @@ class _Guarding:
         self._process = subprocess.Popen(
             self._command,
             env=os.environ | variables,
-            close_fds=False,  # What the caller has opened for the command stays open.
+            close_fds=False,  # The command inherits the descriptors that the caller opened for it.
             preexec_fn=prepare,
         )
         os.setsid()
 
     def _watch(self, process: subprocess.Popen[bytes]) -> CommandEnd:
         while process.returncode is None and system.clock_s() < self._deadline_s:
-            self._listen(min(self._deadline_s - system.clock_s(), _IDLE_LOOK_S))
+            self._poll(min(self._deadline_s - system.clock_s(), _IDLE_POLL_INTERVAL_S))
         was_ended = process.returncode is None
-        # What a command leaves running on purpose, such as a service that it has started, stays.
+        # After a normal exit, leave the children alone: the command may have started a daemon on purpose.
         if was_ended or self._was_signalled or process.returncode < 0:
-            self._end_all(process)
+            self._terminate_all(process)
         status = process.returncode
         return CommandEnd(BY_SIGNAL - status if status < 0 else status, was_ended)
 
-    def _end_all(self, process: subprocess.Popen[bytes]) -> None:
+    def _terminate_all(self, process: subprocess.Popen[bytes]) -> None:
         def send(number: int) -> bool:
-            return self._family.signal(number, *([process.pid] if process.returncode is None else []))
+            return self._descendants.signal(number, *([process.pid] if process.returncode is None else []))
 
-        patience_s = system.clock_s() + _LEFTOVERS_S
+        cleanup_deadline_s = system.clock_s() + _CLEANUP_TIMEOUT_S
         send(signal.SIGTERM)
         send(signal.SIGCONT)
         while True:
-            left_s = min(patience_s, self._deadline_s + self._grace_s) - system.clock_s()
+            left_s = min(cleanup_deadline_s, self._deadline_s + self._grace_s) - system.clock_s()
             if not send(0 if left_s > 0 else signal.SIGKILL):
                 return
-            self._listen(min(left_s, _LOOK_S) if left_s > 0 else _LOOK_S)
+            self._poll(min(left_s, _POLL_INTERVAL_S) if left_s > 0 else _POLL_INTERVAL_S)
 
-    def _listen(self, timeout_s: float) -> None:
-        """Wait for a line or for the end of a child, and deal with it."""
-        sources = [self._wakeup, *([self._peer.fileno()] if self._is_heard else [])]
+    def _poll(self, timeout_s: float) -> None:
+        """Wait for a message or for a child to exit, and handle it."""
+        sources = [self._wakeup, *([self._peer.fileno()] if self._is_peer_open else [])]
         ready = select.select(sources, [], [], max(timeout_s, 0))[0]
         if self._wakeup in ready:
             os.read(self._wakeup, 4096)
@@ -198,18 +202,18 @@ class _Guarding:
             data = self._peer.recv(65536)
             *lines, self._unread = (self._unread + data).split(b"\n")
             for line in lines:
-                self._obey(*json.loads(line))
+                self._handle_message(*json.loads(line))
             if not data:
-                self._is_heard = False
-                self._obey("deadline", system.clock_s())
+                self._is_peer_open = False
+                self._handle_message("deadline", system.clock_s())
         self._reap()
 
-    def _obey(self, word: str, argument: Any) -> None:
+    def _handle_message(self, word: str, argument: Any) -> None:
         if word == "start":
             variables, self._deadline_s, self._grace_s = argument
             self._start(variables)
         elif word == "deadline":
-            if system.clock_s() < self._deadline_s:  # Once it has passed, the end is under way.
+            if system.clock_s() < self._deadline_s:  # A deadline that has passed is final: termination has begun.
                 self._deadline_s = argument
         elif self._process is not None and self._process.returncode is None:
             self._was_signalled |= argument not in (signal.SIGUSR1, signal.SIGUSR2)

@@ -1,4 +1,4 @@
-"""Overwrites secrets on this process's command line, which every user of the machine can read in `ps`."""
+"""Overwrites secrets in this process's command line, which every user of the machine can read with `ps`."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import Final
 from zkstore import system
 
 _PROCESS: Final = system.OWN_PROCESS
-_ARGUMENTS_FIELD: Final = 48  # of `stat`, where they begin; the next one is where they end
-_STATE_FIELD: Final = 3  # the first one after the program's name, which stands in parentheses and may have blanks
+_ARGUMENTS_FIELD: Final = 48  # arg_start in /proc/PID/stat; the next field is arg_end
+_STATE_FIELD: Final = 3  # the first field after the program's name, which is in parentheses and may contain spaces
 
 
 def hide(secrets: Iterable[str]) -> None:
-    """Put an x for each of their bytes; where the system does not allow that, they stay to be seen.
+    """Replace each byte of the secrets with an x. They stay visible if the system does not allow that.
 
-    The interpreter has read its arguments by then, and keeps a copy of its own.
+    `sys.argv` is not affected, because the interpreter has its own copy of the arguments.
     """
     with suppress(OSError, ValueError, IndexError):
         fields = (_PROCESS / "stat").read_text(encoding="utf-8", errors="replace").rpartition(") ")[2].split()
@@ -27,13 +27,13 @@ def hide(secrets: Iterable[str]) -> None:
             shown = memory.read(end - start)
             words = shown.split(b"\0")
             for secret in filter(None, map(os.fsencode, secrets)):
-                words = [_without(word, secret) for word in words]
+                words = [_masked(word, secret) for word in words]
             memory.seek(start)
             memory.write(b"\0".join(words))
 
 
-def _without(word: bytes, secret: bytes) -> bytes:
-    """A value is a word of its own, or the end of one after an equals sign."""
+def _masked(word: bytes, secret: bytes) -> bytes:
+    """Mask the secret if it is the whole argument, or its end after an equals sign."""
     if word == secret or word.endswith(b"=" + secret):
         return word[: len(word) - len(secret)] + b"x" * len(secret)
     return word

@@ -1,4 +1,4 @@
-"""`zkstore import`: make a data directory of what an Apache ZooKeeper server, or an export, has left."""
+"""`zkstore import`: creates a data directory from an Apache ZooKeeper server's files, or from JSON lines."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _EPILOG: Final = """\
 SOURCE is one of these, and is never changed:
   - the dataDir of a stopped Apache ZooKeeper server (3.4 to 3.9), a copy of it, or that server's zoo.cfg
   - a file from ZooKeeper's admin command `snapshot`
-  - JSON lines, as `zkstore export --format jsonl` writes them: plain, packed by gzip, or - for standard input
+  - JSON lines, as `zkstore export --format jsonl` writes them: plain, compressed with gzip, or - for standard input
 
 From a dataDir, import reads the newest snapshot and all later transaction logs, and compares every checksum. Znodes
 keep their zxids, Stats and ACLs. Sessions keep their passwords, so clients keep their ephemerals if they reach the new
@@ -63,14 +63,14 @@ def main(arguments: list[str]) -> int:
     start = ["zkstore", "serve", "--data-dir", directory]
     try:
         if is_configuration(options.source):
-            start.insert(2, str(options.source))  # without it the server would be open where the old one was not
+            start.insert(2, str(options.source))  # Otherwise the new server would lack the old one's access rules.
             options.source, log_directory = directories_of(options.source)
             options.log_directory = options.log_directory or log_directory
-            if log_directory is not None:  # the old logs stay there
+            if log_directory is not None:  # Keep the new log out of Apache's dataLogDir.
                 start += ["--data-log-dir", directory]
         if is_lone_snapshot(options.source):
             report = _import_snapshot(options, progress)
-        elif options.source.exists() and not options.source.is_dir():  # a file, or a pipe
+        elif options.source.exists() and not options.source.is_dir():  # a file or a pipe
             report = _import_lines(options, progress)
         else:
             report = _import_apache(options, progress)
@@ -93,18 +93,18 @@ def _import_apache(options: argparse.Namespace, progress: Callable[[str], None])
         ignores_digests=options.ignore_digests,
         progress=progress,
     )
-    return {**_landed(options, imported.landed), **_origin(imported)}
+    return {**_result_fields(options, imported.landed), **_origin(imported)}
 
 
 def _import_snapshot(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
-    _refuse_places(options)
+    _reject_directory_options(options)
     imported = importing.import_snapshot(
         options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress
     )
-    return {**_landed(options, imported.landed), **_origin(imported)}
+    return {**_result_fields(options, imported.landed), **_origin(imported)}
 
 
-def _refuse_places(options: argparse.Namespace) -> None:
+def _reject_directory_options(options: argparse.Namespace) -> None:
     if options.log_directory is not None or options.up_to is not None:
         raise StorageError(
             "--log-directory and --up-to are for the directory of an Apache server",
@@ -114,7 +114,7 @@ def _refuse_places(options: argparse.Namespace) -> None:
 
 
 def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
-    _refuse_places(options)
+    _reject_directory_options(options)
     if options.ignore_digests:
         raise StorageError(
             "--ignore-digests is for the files of an Apache server",
@@ -132,12 +132,12 @@ def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) 
             lines.epochs,
             progress,
             expected=len(lines.records),
-            gives_up_later=True,  # the server that they come from may have gone on
+            gives_up_later=True,  # The exporting server may have committed more txns since.
         )
-    return {**_landed(options, landed), "from": [options.source.name], "notes": [], "left_out": []}
+    return {**_result_fields(options, landed), "from": [options.source.name], "notes": [], "left_out": []}
 
 
-def _landed(options: argparse.Namespace, landed: Landed) -> dict[str, Any]:
+def _result_fields(options: argparse.Namespace, landed: Landed) -> dict[str, Any]:
     return {
         "directory": str(options.directory),
         "znodes": landed.znodes,
@@ -153,9 +153,9 @@ def _origin(imported: Imported) -> dict[str, Any]:
     notes = list(recovery.notes)
     if imported.files.snapshots and not imported.files.logs:
         notes.append("there is no transaction log: if the server had a dataLogDir, import again with --log-directory")
-    if imported.files.current_epoch:  # 0 is what an export of a server that stood alone says
+    if imported.files.current_epoch:  # The export of a standalone server has epoch 0.
         notes.append(
-            "the server was a member of an ensemble: its last txns may not have been agreed on; take the member with"
+            "the server was a member of an ensemble: its last txns may not have been committed; take the member with"
             " the highest zxid"
         )
     return {
@@ -223,18 +223,20 @@ def _parser() -> Parser:
     return parser
 
 
-# --- what the user names: a directory, a snapshot, or a configuration that says where the directory is
+# --- detecting the kind of source: a directory, a snapshot, or a configuration that names the directory
 
 _SUFFIXES: Final = frozenset({".cfg", ".conf", ".properties", ".toml"})
-_BEGIN_BYTES: Final = 4096
+_HEAD_BYTES: Final = 4096
 _SNAPSHOT: Final = snapshot_reader.MAGIC.to_bytes(4, "big")
 _BEFORE_TEXT: Final = b"\xef\xbb\xbf\xff\xfe \t\r\n"
-"""Blanks, and byte-order marks."""
+"""Whitespace and byte-order marks."""
 
 
 def is_configuration(path: Path) -> bool:
-    """Whether a file is one for a server. Raises StorageError where nothing is, and for a file that is neither that nor
-    lines of JSON, and that people may well name here."""
+    """Return whether `path` is a server's configuration file.
+
+    Raises StorageError if it does not exist, or if it is a kind of file that users often name here by mistake.
+    """
     refuse_lost_link(path)
     if not path.exists():
         raise StorageError(
@@ -246,20 +248,22 @@ def is_configuration(path: Path) -> bool:
         return False
     try:
         with packed.opened(path) as content:
-            begin = content.peek()[:_BEGIN_BYTES]
+            head = content.peek()[:_HEAD_BYTES]
     except OSError as error:
         raise translated(error, path) from error
     if is_lone_snapshot(path):
         return False
-    _refuse_others(path, begin)
-    text = begin.replace(b"\0", b"")  # which may be UTF-16
-    is_json = text.lstrip(_BEFORE_TEXT).startswith((b"{", b"["))  # whatever its znodes hold
+    _reject_other_formats(path, head)
+    text = head.replace(b"\0", b"")  # The file may be UTF-16.
+    is_json = text.lstrip(_BEFORE_TEXT).startswith((b"{", b"["))  # An export's data may contain "dataDir", too.
     return path.suffix.lower() in _SUFFIXES or (b"dataDir" in text and not is_json)
 
 
 def is_lone_snapshot(path: Path) -> bool:
-    """Whether a file is a snapshot of Apache's that is kept on its own, as its admin command returns one. Where its
-    server has written it, the logs go on after it."""
+    """Return whether `path` is a separate Apache snapshot, such as the admin command `snapshot` returns.
+
+    A snapshot inside its server's directory does not count, because txn logs continue after it.
+    """
     if not path.is_file() or not layout.lies_by_itself(path):
         return False
     with packed.opened(path) as content:
@@ -267,7 +271,7 @@ def is_lone_snapshot(path: Path) -> bool:
 
 
 def directories_of(path: Path) -> tuple[Path, Path | None]:
-    """The dataDir and the dataLogDir that a configuration names. Raises StorageError."""
+    """Return the dataDir and the dataLogDir of a configuration file. Raises StorageError."""
     directories = {}
     try:
         for given in sources.from_file(path):
@@ -275,7 +279,7 @@ def directories_of(path: Path) -> tuple[Path, Path | None]:
             if setting is None or setting.parse is not directory:
                 continue
             try:
-                directories[setting.field] = _beside(directory(given.value), path)
+                directories[setting.field] = _resolve_relative(directory(given.value), path)
             except ValueError as error:
                 raise StorageError(f"{given.label}={given.value}: give {error}") from error
     except ConfigError as error:
@@ -285,20 +289,20 @@ def directories_of(path: Path) -> tuple[Path, Path | None]:
     return directories["data_dir"], directories.get("data_log_dir")
 
 
-def _beside(named: Path, path: Path) -> Path:
-    """A relative one begins where the server was started, which may well be where its configuration lies."""
+def _resolve_relative(named: Path, path: Path) -> Path:
+    """Fall back to the configuration's directory for a relative path, since the server may have been started there."""
     beside = path.absolute().parent / named
     return beside if not named.exists() and beside.exists() else named
 
 
-def _refuse_others(path: Path, begin: bytes) -> None:
-    if begin.startswith(MAGIC):
+def _reject_other_formats(path: Path, head: bytes) -> None:
+    if head.startswith(MAGIC):
         raise StorageError("this is a backup of zkstore", where=path, advice="Bring it back with `zkstore restore`")
-    if source_kind.apache_file(begin):
+    if source_kind.apache_file(head):
         raise StorageError(
             "this is one file of an Apache ZooKeeper server, and all of them are needed",
             where=path,
             advice="Name its dataDir, the directory with version-2/ in it",
         )
-    if what := source_kind.archive(begin):
+    if what := source_kind.archive(head):
         raise StorageError(f"this is {what}", where=path, advice="Unpack it, and name the dataDir that is in it")

@@ -1,4 +1,4 @@
-"""`zkstore link`: the link that opens a server's page as its owner, or the token in it."""
+"""`zkstore link`: prints the link that opens a server's web UI as its owner, or only the token in that link."""
 
 from __future__ import annotations
 
@@ -23,15 +23,19 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code: 1 where no server is found, or its token cannot be read."""
-    parser = Parser("link", "Print the link that opens a running server's page as its owner.", epilog=_EPILOG)
+    """Run the command. The exit code is 1 if no server is found or its token cannot be read."""
+    parser = Parser("link", "Print the link that opens a running server's web UI as its owner.", epilog=_EPILOG)
     parser.add_argument(
         "--data-dir", type=Path, metavar="DIR", help="the server's data directory; by default, look for running servers"
     )
-    parser.add_argument("--token", action="store_true", help="print only the token, for the header Authorization")
+    parser.add_argument("--token", action="store_true", help="print only the token, for the Authorization header")
     options = parser.parse(arguments)
     try:
-        print(_of_any(options.token) if options.data_dir is None else _of_directory(options.data_dir, options.token))
+        print(
+            _of_running_servers(options.token)
+            if options.data_dir is None
+            else _of_directory(options.data_dir, options.token)
+        )
     except ZkStoreError as error:
         terminal.complain(f"zkstore link: {error}")
         return 1
@@ -47,13 +51,13 @@ def _of_directory(data_dir: Path, is_token: bool) -> str:
     except (FileNotFoundError, NotADirectoryError):
         pass
     if not holder_of(data_dir):
-        raise ZkStoreError(f"no server runs on {data_dir}; start one, or name its directory by --data-dir")
+        raise ZkStoreError(f"no server runs on {data_dir}; start one, or name its directory with --data-dir")
     if not text:
         raise ZkStoreError(f"the server on {data_dir} is still starting, or has no HTTP port; its log says which")
     return text
 
 
-def _of_any(is_token: bool) -> str:
+def _of_running_servers(is_token: bool) -> str:
     if not local_sockets.is_visible():
         raise ZkStoreError("this system does not show which servers run; name the server's --data-dir")
     by_directory = {server.data_dir: server.token if is_token else server.link for server in local_servers.running()}
@@ -65,5 +69,5 @@ def _of_any(is_token: bool) -> str:
     if len(by_directory) == 1:
         return next(iter(by_directory.values()))
     if is_token:
-        raise ZkStoreError(f"several servers run here; name one by --data-dir: {', '.join(map(str, by_directory))}")
+        raise ZkStoreError(f"several servers run here; name one with --data-dir: {', '.join(map(str, by_directory))}")
     return "\n".join(f"{link}  {data_dir}" for data_dir, link in by_directory.items())

@@ -1,11 +1,11 @@
-"""`zkstore serve --ensemble N`: a whole ensemble on one machine, to try things; each server is a process of its own.
+"""`zkstore serve --ensemble N`: runs a whole ensemble on one machine for experiments, with one process per server.
 
-    DIR/1.cfg            the configuration of server 1; DIR/1 has its data; and so on
-    DIR/ensemble.secret  what the servers prove themselves to each other by, for the owner's eyes only
+    DIR/1.cfg            the configuration of server 1, whose data is in DIR/1; and so on
+    DIR/ensemble.secret  the secret with which the servers authenticate each other; only the owner can read it
 
-The files are written by the first start. Later ones read them, because the servers' addresses are part of what an
-ensemble has agreed on; an edit applies to all servers. A server that ends is not restarted, so that you can see what
-the ensemble does without it.
+The first start writes these files. Later starts read them, because the servers' addresses are part of the ensemble's
+committed membership; an edit applies to all servers. A server that exits is not restarted, so that you can see how the
+ensemble behaves without it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from zkstore.zab import membership
 from zkstore.zab.membership import Member
 
 logger = logging.getLogger(__name__)
-logger.setLevel(logging.DEBUG)  # The servers have filtered their lines by the log level already.
+logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines by log level.
 
 CLIENT_PORT: Final = 2181
 
@@ -50,7 +50,7 @@ _PORTS_END: Final = 1 << 16
 _PURPOSES: Final = ("clients", "replication", "election", "HTTP")
 _ADMIN_SETTING: Final = "admin.serverPort"
 _HOST: Final = "127.0.0.1"
-_STOP_S: Final = 20.0
+_STOP_TIMEOUT_S: Final = 20.0
 _LINE_BYTES_MAX: Final = 1 << 20
 
 OF_ONE_SERVER: Final = frozenset(
@@ -64,9 +64,9 @@ OF_ONE_SERVER: Final = frozenset(
         "peer_type",
     }
 )
-"""The settings that make no sense for an ensemble as a whole."""
+"""The settings that apply to a single server, and so cannot be given for the whole ensemble."""
 
-_OF_IMAGES: Final = (
+_CONTAINER_VARIABLES: Final = (
     "ZOO_",
     "ZOOKEEPER_SERVER_ID",
     "ZOOKEEPER_DATA_",
@@ -74,18 +74,18 @@ _OF_IMAGES: Final = (
     "ZOOKEEPER_SECURE_CLIENT_PORT",
 )
 _NOT_INHERITED: Final = (
-    *_OF_IMAGES,
+    *_CONTAINER_VARIABLES,
     *(PREFIX + setting.upper() for setting in OF_ONE_SERVER | {"data_dir", "client_port"}),
     "NOTIFY_SOCKET",
 )
 
 _SECRET_FILE: Final = "ensemble.secret"
-_SECRET_VARIABLES: Final = f"{PREFIX}ENSEMBLE_SECRET"  # and what begins so
+_SECRET_VARIABLES: Final = f"{PREFIX}ENSEMBLE_SECRET"  # a prefix of variable names
 _SECRET_BYTES: Final = 32
 
 
 class LocalServer(NamedTuple):
-    """One server's directory and the member it is."""
+    """One server of the local ensemble: its data directory and its entry in the membership."""
 
     directory: Path
     member: Member
@@ -105,12 +105,13 @@ class LocalServer(NamedTuple):
 
 
 def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> list[LocalServer]:
-    """The servers below `directory`: those that are there, or `count` new ones on ports from `first_port` upwards.
+    """Return the servers configured in `directory`, first creating `count` of them if there are none.
 
-    No other ensemble on this machine gets these ports while `claims` lives.
+    New servers get client ports from `first_port` upwards. No other local ensemble can take their ports until `claims`
+    is closed.
 
     Raises:
-        ConfigError: another number of servers is there, or files that make no sense, or the directory cannot be used.
+        ConfigError: the directory has a different number of servers, has invalid files, or cannot be used.
     """
     try:
         if not _config_path(directory, 1).exists():
@@ -130,7 +131,7 @@ def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> 
 def _read(directory: Path) -> list[LocalServer]:
     path = _config_path(directory, 1)
     given = sources.from_file(path)
-    named = server_lines.named_file(given)  # once clients may change the members
+    named = server_lines.named_file(given)  # With reconfig enabled, the members are in a dynamic file.
     if named is not None:
         given = sources.from_file(Path(named.value))
     lines = [(one.label, f"{one.key}={one.value}") for one in given if one.key.startswith("server.")]
@@ -142,13 +143,13 @@ def _read(directory: Path) -> list[LocalServer]:
 
 
 def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> None:
-    wishes = [range(first, first + count) for first in (first_port, _PEER_PORT, _ELECTION_PORT, _ADMIN_PORT)]
-    clients, peers, elections, admins = runs = free_ports(wishes, claims)
+    preferred_ranges = [range(first, first + count) for first in (first_port, _PEER_PORT, _ELECTION_PORT, _ADMIN_PORT)]
+    clients, peers, elections, admins = runs = free_ports(preferred_ranges, claims)
     lines = [
         f"server.{number}={_HOST}:{peer}:{election};{_HOST}:{client}"
         for number, (client, peer, election) in enumerate(zip(clients, peers, elections, strict=True), 1)
     ]
-    for number in range(count, 0, -1):  # The first server's file, which is looked for, comes last.
+    for number in range(count, 0, -1):  # Write 1.cfg last: its presence marks the setup as complete.
         own = directory.absolute() / str(number)
         own.mkdir(mode=0o700, parents=True, exist_ok=True)
         (own / MY_ID_FILE).write_text(f"{number}\n", encoding="utf-8")
@@ -156,19 +157,19 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
         admin = f"{_ADMIN_SETTING}={admins[number - 1]}"
         config_lines = [f"dataDir={_escaped(own)}", "4lw.commands.whitelist=*", admin, secret, *lines]
         _config_path(directory, number).write_text("\n".join(config_lines) + "\n", encoding="utf-8")
-    choices = ", ".join(map(_choice, _PURPOSES, wishes, runs))
+    choices = ", ".join(map(_describe_ports, _PURPOSES, preferred_ranges, runs))
     logger.info("ports: %s. Later starts use the same ones, from %s", choices, directory / "*.cfg")
 
 
 def _write_secret(directory: Path) -> Path:
-    """One that is there already stays: the first start may have been interrupted."""
+    """Create the secret file, unless an interrupted first start has already left one."""
     path = directory / _SECRET_FILE
-    with suppress(FileExistsError), open(path, "x", encoding="utf-8", opener=_for_the_owner) as file:
+    with suppress(FileExistsError), open(path, "x", encoding="utf-8", opener=_open_private) as file:
         file.write(f"{secrets.token_hex(_SECRET_BYTES)}\n")
     return path
 
 
-def _for_the_owner(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
@@ -180,42 +181,44 @@ def _escaped(path: Path) -> str:
     return str(path).replace("\\", "\\\\")
 
 
-def free_ports(wishes: Sequence[range], claims: ExitStack) -> list[list[int]]:
-    """For each range, the first run of as many ports that are neither in use nor claimed, from its start upwards."""
-    return [_next_run(wish, claims) for wish in wishes]
+def free_ports(preferred_ranges: Sequence[range], claims: ExitStack) -> list[list[int]]:
+    """For each range, claim the first run of equally many free, consecutive ports at or above its start."""
+    return [_next_run(preferred, claims) for preferred in preferred_ranges]
 
 
-def _next_run(wish: range, claims: ExitStack) -> list[int]:
-    # Without a right to the ports below 1024, or at the end of all ports, the search goes on above 1024.
-    for first in chain(range(wish.start, _PORTS_END - len(wish) + 1), range(_FIRST_UNPRIVILEGED, wish.start)):
-        if ports := _claimed(range(first, first + len(wish)), claims):
+def _next_run(preferred: range, claims: ExitStack) -> list[int]:
+    # If no run is found up to the last port, wrap around to 1024, the first unprivileged port.
+    for first in chain(
+        range(preferred.start, _PORTS_END - len(preferred) + 1), range(_FIRST_UNPRIVILEGED, preferred.start)
+    ):
+        if ports := _claimed(range(first, first + len(preferred)), claims):
             return ports
     raise ConfigError(
-        f"cannot listen on {len(wish)} ports in a row at {_HOST}; check that the loopback interface is up"
+        f"cannot listen on {len(preferred)} ports in a row at {_HOST}; check that the loopback interface is up"
     )
 
 
-def _choice(purpose: str, wish: range, ports: Sequence[int]) -> str:
-    """The ports that were taken for one purpose, and why they are not the usual ones."""
+def _describe_ports(purpose: str, preferred: range, ports: Sequence[int]) -> str:
+    """Describe the ports chosen for one purpose, and why they differ from the usual ones."""
     text = f"{purpose} {ports[0]}" + (f"-{ports[-1]}" if len(ports) > 1 else "")
-    if ports[0] == wish.start:
+    if ports[0] == preferred.start:
         return text
     with ExitStack() as claims:
-        taken = [str(port) for port in wish if port not in ports and not _claimed([port], claims)]
-    return f"{text} ({', '.join(taken or [str(wish.start)])} {'are' if len(taken) > 1 else 'is'} not free)"
+        taken = [str(port) for port in preferred if port not in ports and not _claimed([port], claims)]
+    return f"{text} ({', '.join(taken or [str(preferred.start)])} {'are' if len(taken) > 1 else 'is'} not free)"
 
 
 def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
-    """The ports, empty if one is taken.
+    """Claim all of the ports and return them, or return an empty list if one is taken.
 
-    Their servers listen a moment later. Until then each belongs to the process that has claimed its name.
+    The servers bind the ports a little later. Until then, a machine-wide named claim reserves each port.
     """
     claimed = []
     with ExitStack() as trying:
         for port in ports:
-            if (give_back := system.claim(f"zkstore port {port}")) is None:
+            if (release := system.claim(f"zkstore port {port}")) is None:
                 return []
-            trying.callback(give_back)
+            trying.callback(release)
             try:
                 with socket.socket() as listening:
                     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -231,12 +234,12 @@ def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
 
 
 def inherited(environ: Mapping[str, str]) -> dict[str, str]:
-    """The variables that each server gets: all but those that are for one server alone."""
+    """Return the environment for the servers, without the variables that apply to a single server."""
     return {name: value for name, value in environ.items() if not name.startswith(_NOT_INHERITED)}
 
 
 class LocalEnsemble:
-    """The processes of one ensemble. `run` returns the exit code: 0 if all stopped in order when asked to."""
+    """Starts and stops the server processes of a local ensemble, and relays their logs."""
 
     def __init__(
         self, servers: Sequence[LocalServer], flags: Mapping[str, str], announce: Callable[[str], None]
@@ -246,7 +249,7 @@ class LocalEnsemble:
         self._environ = inherited(os.environ)
         self._share_secret(servers[0].directory.parent)
         for name, value in flags.items():
-            if settings.BY_NAME[name].secret:  # All users of a machine can read command lines.
+            if settings.BY_NAME[name].secret:  # Every user of the machine can read command lines.
                 self._environ[f"{PREFIX}{name.upper()}"] = value
             else:
                 self._flags.append(f"--{name.replace('_', '-')}={value}")
@@ -256,7 +259,7 @@ class LocalEnsemble:
         self._is_stopping = False
 
     def _share_secret(self, directory: Path) -> None:
-        """The ensemble's own one, wherever the directory was moved to."""
+        """Give the servers the secret file in `directory`, which works even if the directory has been moved."""
         path = directory / _SECRET_FILE
         given = [name for name in self._environ if name.startswith(_SECRET_VARIABLES)]
         if path.exists():
@@ -273,39 +276,39 @@ class LocalEnsemble:
             )
 
     async def run(self) -> int:
-        """Until a signal, or until no server is left."""
+        """Run until a signal arrives or all servers have exited. Return 0 only after a requested, clean shutdown."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._obey, nursery.cancel_scope)
+            nursery.start_soon(self._handle_signals, nursery.cancel_scope)
             async with trio.open_nursery() as watching:
                 for server in self._servers:
                     await self._start(server, watching)
             nursery.cancel_scope.cancel()
-        in_order = self._is_stopping and all(process.returncode == 0 for process in self._processes.values())
-        return 0 if in_order else 1
+        is_clean = self._is_stopping and all(process.returncode == 0 for process in self._processes.values())
+        return 0 if is_clean else 1
 
     async def _start(self, server: LocalServer, watching: trio.Nursery) -> None:
         arguments = [str(server.config_path), f"--data-dir={server.directory}", UNTIL_STDIN_ENDS, *self._flags]
-        if _ADMIN_SETTING not in server.config_path.read_text(encoding="utf-8"):  # written before there was this port
+        if _ADMIN_SETTING not in server.config_path.read_text(encoding="utf-8"):  # Older files name no HTTP port.
             arguments.append("--admin-port=0")
         command = [sys.executable, "-m", "zkstore", "serve", *arguments]
         process = await trio.lowlevel.open_process(
             command,
-            stdin=subprocess.PIPE,  # It ends with this process, even if that is killed.
+            stdin=subprocess.PIPE,  # The server exits when this pipe closes, even if this process is killed.
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             env=self._environ,
-            start_new_session=True,  # Ctrl-C is for this process, which stops them one by one.
+            start_new_session=True,  # Ctrl-C must reach only this process, which stops the servers one by one.
         )
         self._processes[server.member.server_id] = process
         watching.start_soon(self._watch, server, process)
 
     async def _watch(self, server: LocalServer, process: trio.Process) -> None:
-        """Pass on what one server says, until it ends."""
+        """Relay one server's output until it exits."""
         assert process.stdout is not None
         assert process.stderr is not None
         number = server.member.server_id
         async with trio.open_nursery() as reading:
-            reading.start_soon(_each_line, process.stdout, lambda line: self._note_ready(number, line))
+            reading.start_soon(_each_line, process.stdout, lambda line: self._on_ready(number, line))
             reading.start_soon(_each_line, process.stderr, lambda line: pass_on(number, line, self._is_stopping))
         code = await process.wait()
         self._serving.discard(number)
@@ -315,8 +318,8 @@ class LocalEnsemble:
             again = f"`zkstore serve {shlex.quote(str(server.config_path))}` starts it again"
             logger.log(level, "server %d has ended %s; %s", number, how, again)
 
-    def _note_ready(self, number: int, line: str) -> None:
-        """The line of a server that clients may come to."""
+    def _on_ready(self, number: int, line: str) -> None:
+        """Handle the line that a server prints when it is ready for clients."""
         logger.info("server %d: %s", number, line)
         self._serving.add(number)
         if len(self._serving) == len(self._servers):
@@ -329,11 +332,11 @@ class LocalEnsemble:
             logger.info("to check the servers: zkstore status %s", addresses)
             logger.info("to read and write:    zkstore shell --server %s", addresses)
             logger.info(
-                "to open the page:     zkstore link --data-dir %s", shlex.quote(str(self._servers[0].directory))
+                "to open the web UI:   zkstore link --data-dir %s", shlex.quote(str(self._servers[0].directory))
             )
 
-    async def _obey(self, everything: trio.CancelScope) -> None:
-        """The first signal stops the servers in order, one after the other; the second one ends them at once."""
+    async def _handle_signals(self, everything: trio.CancelScope) -> None:
+        """Shut the servers down one by one on the first signal, and kill them on the second."""
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
             async with trio.open_nursery() as nursery:
                 async for _ in signals:
@@ -341,14 +344,14 @@ class LocalEnsemble:
                         self._kill()
                         continue
                     self._is_stopping = True
-                    logger.info("stopping the servers in order; a second signal stops them at once")
+                    logger.info("shutting down the servers; a second signal kills them")
                     nursery.start_soon(self._stop)
         everything.cancel()
 
     async def _stop(self) -> None:
         for process in self._processes.values():
             process.terminate()
-            with trio.move_on_after(_STOP_S) as limit:
+            with trio.move_on_after(_STOP_TIMEOUT_S) as limit:
                 await process.wait()
             if limit.cancelled_caught:
                 self._kill()
@@ -372,16 +375,16 @@ async def _each_line(stream: trio.abc.ReceiveStream, take: Callable[[str], None]
 
 
 def pass_on(number: int, line: str, is_stopping: bool = False) -> None:
-    """One line of a server's log into this process's own, with the server's number before it."""
+    """Log one line of a server's JSON log in this process, prefixed with the server's id."""
     try:
         record = json.loads(line)
         level = logging.getLevelNamesMapping()[record.pop("level").upper()]
         message = record.pop("message")
     except (ValueError, KeyError, AttributeError, TypeError):
-        logger.warning("server %d: %s", number, line)  # A traceback of Python's, for example.
+        logger.warning("server %d: %s", number, line)  # The line is not JSON; it may be part of a traceback.
         return
     if is_stopping and level == logging.WARNING:
-        level = logging.INFO  # Links break and leaders go, as they must while the ensemble stops.
+        level = logging.INFO  # Lost connections and leaders are expected during shutdown.
     for known in ("time", "logger"):
         record.pop(known, None)
     facts = "".join(f" {name}={value}" for name, value in record.items())

@@ -1,4 +1,4 @@
-"""The servers that run on this machine, as far as this user may look into their processes."""
+"""Discovers the servers that run on this machine, among the processes that this user may inspect."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _WILDCARDS: Final = ("0.0.0.0", "::")
 
 
 class ServerHere(NamedTuple):
-    """`listeners` are hosts and ports; `link` is "" for a server without an HTTP port."""
+    """A server found on this machine. `listeners` holds (host, port) pairs; `link` is "" without an HTTP port."""
 
     data_dir: Path
     listeners: frozenset[tuple[str, int]]
@@ -26,19 +26,19 @@ class ServerHere(NamedTuple):
     addresses: ServerAddresses
 
     def client_address(self, *, is_secure: bool) -> tuple[str, int] | None:
-        """Where to reach it from this machine: at the kind of port that is asked for, if it has one."""
+        """Return the address for local clients, preferring the TLS port if `is_secure`, and otherwise the plain one."""
         plain, secure, _ = self.addresses
         address = (secure or plain) if is_secure else (plain or secure)
         if address is None:
             return None
         host, port = address
         if host in (*_WILDCARDS, "127.0.0.1"):
-            host = "localhost" if is_secure else "127.0.0.1"  # Certificates mostly have the name.
+            host = "localhost" if is_secure else "127.0.0.1"  # Certificates usually list the name, not the address.
         return host, port
 
 
 def running() -> list[ServerHere]:
-    """Each process that listens in this network namespace and has the lock of a data directory open."""
+    """Find the processes that listen in this network namespace and have a data directory's lock file open."""
     listening = {each.name: (each.host, each.port) for each in local_sockets.tcp_sockets() if each.is_listening}
     servers = []
     for _, process in local_sockets.processes():
@@ -59,7 +59,7 @@ def running() -> list[ServerHere]:
 
 
 def by_ensemble(servers: Iterable[ServerHere]) -> list[list[ServerHere]]:
-    """Servers belong together if they know a member in common; a server alone is a group of its own."""
+    """Group the servers that have a member in common. A standalone server forms its own group."""
     groups: list[list[ServerHere]] = []
     for server in servers:
         known = server.addresses.members
@@ -70,14 +70,14 @@ def by_ensemble(servers: Iterable[ServerHere]) -> list[list[ServerHere]]:
 
 
 def tokens_at(host: str, port: int) -> list[str]:
-    """The tokens of the servers in the process that listens at a loopback address; none for any other address."""
+    """Return the owner tokens of the process that listens at a loopback address, or [] for any other address."""
     try:
         hosts = {str(entry[4][0]) for entry in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)}
-    except (OSError, UnicodeError):  # The call itself will say what is wrong with the name.
+    except (OSError, UnicodeError):  # The later connection attempt reports the invalid name.
         return []
     if not all(map(local_sockets.is_loopback, hosts)):
         return []
     meant = {(each, port) for each in (*hosts, *_WILDCARDS)}
     there = {(each.host, port) for each in local_sockets.tcp_sockets(port) if each.is_listening} & meant
-    # Where another process listens at one of the name's addresses, the call might reach that one.
+    # The process must own all listeners that the name resolves to, or its token might be sent to another process.
     return [server.token for server in running() if there and there <= server.listeners]

@@ -1,4 +1,4 @@
-"""`zkstore lock`: run a command while holding a lock."""
+"""`zkstore lock`: runs a command while holding a lock."""
 
 from __future__ import annotations
 
@@ -25,22 +25,29 @@ from zkstore.client.session.deadline import MARGIN
 from zkstore.errors import LockLostError, LockTimeoutError, ZkStoreError
 
 _BUSY: Final = 75  # EX_TEMPFAIL
-_LOST: Final = 124  # These two are as `timeout` has them.
+_LOST: Final = 124  # 124 and 125 follow the conventions of timeout(1).
 _FAILED: Final = 125
 
-_PASSED_ON: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
+_FORWARDED_SIGNALS: Final = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+)
 
-# Parts of the session's timeout.
-_GRACE: Final = MARGIN / 2
-"""From SIGTERM to SIGKILL. The rest of the margin is left before a server can give the lock to another."""
-_REPORT: Final = 1 / 50
+# The next two constants are fractions of the session timeout.
+_GRACE_FRACTION: Final = MARGIN / 2
+"""The time from SIGTERM to SIGKILL. The other half of the margin remains before the lock can pass to another client."""
+_REPORT_INTERVAL_FRACTION: Final = 1 / 50
 
 _EPILOG: Final = f"""\
-COMMAND finds its fence in ZKSTORE_FENCE, and the znode that stands for it in ZKSTORE_LOCK_ZNODE. It gets this
+COMMAND finds its fence in ZKSTORE_FENCE, and the path of its lock znode in ZKSTORE_LOCK_ZNODE. It gets this
 command's input, output and signals.
 
 If the lock is lost, or zkstore lock is killed or stopped for too long, COMMAND and its children get SIGTERM.
-SIGKILL follows after 1/{1 / _GRACE:.0f} of -timeout, before the session can expire.
+SIGKILL follows after 1/{1 / _GRACE_FRACTION:.0f} of -timeout, before the session can expire.
 
 The exit status is COMMAND's, or {BY_SIGNAL} plus the signal that ended it. Otherwise:
   {_BUSY}   the lock was taken, and COMMAND did not run
@@ -56,7 +63,7 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit status that `--help` explains."""
+    """Run the command, and return the exit status described in `--help`."""
     parser = _parser()
     end = arguments.index("--") if "--" in arguments else len(arguments)
     options, command = parser.parse(arguments[:end]), arguments[end + 1 :]
@@ -78,19 +85,19 @@ def main(arguments: list[str]) -> int:
         return 2
     logging.basicConfig(format="zkstore lock: %(message)s")
     warn_if_nothing_listens(options.server)
-    # One thread waits for them. What the caller ignores, as nohup does, stays ignored for the command.
-    signals = {each for each in _PASSED_ON if signal.getsignal(each) != signal.SIG_IGN}
-    guardian = Guardian(command, signal.pthread_sigmask(signal.SIG_BLOCK, signals))
-    run = _LockedRun(client, lock, guardian, options)
+    # One thread waits for these signals. A signal that the caller ignores, as nohup does, stays ignored in the command.
+    signals = {each for each in _FORWARDED_SIGNALS if signal.getsignal(each) != signal.SIG_IGN}
+    supervisor = Guardian(command, signal.pthread_sigmask(signal.SIG_BLOCK, signals))
+    run = _LockedRun(client, lock, supervisor, options)
     try:
         status = asyncio.run(run.run(signals))
     except ZkStoreError as error:
         _complain(credentials.explain(error))
         return _FAILED
     finally:
-        guardian.close()
+        supervisor.close()
     if run.saw_ctrl_c and status == BY_SIGNAL + signal.SIGINT:
-        # A shell ends its script or its loop only if Ctrl-C has killed the command.
+        # A shell aborts its script or loop only if the command died from SIGINT, so die the same way.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
         signal.raise_signal(signal.SIGINT)
@@ -110,13 +117,13 @@ def _lock_of(client: Client, options: argparse.Namespace, command: list[str]) ->
 
 
 class _LockedRun:
-    """One wait for the lock, and one run of the command."""
+    """Acquires the lock and runs the command once."""
 
-    def __init__(self, client: Client, lock: Lock, guardian: Guardian, options: argparse.Namespace) -> None:
+    def __init__(self, client: Client, lock: Lock, supervisor: Guardian, options: argparse.Namespace) -> None:
         self.saw_ctrl_c = False
         self._client = client
         self._lock = lock
-        self._guardian = guardian
+        self._supervisor = supervisor
         self._wait_ms: float | None = options.wait_ms
         self._busy_status: int = options.busy_status
         self._has_begun = False
@@ -129,13 +136,13 @@ class _LockedRun:
         def listen() -> None:
             while signals:
                 number, is_from_key = system.wait_for_signal(signals)
-                with suppress(RuntimeError):  # The loop has ended.
-                    loop.call_soon_threadsafe(hear, number, is_from_key)
+                with suppress(RuntimeError):  # The event loop has closed.
+                    loop.call_soon_threadsafe(on_signal, number, is_from_key)
 
-        def hear(number: int, is_from_key: bool) -> None:
+        def on_signal(number: int, is_from_key: bool) -> None:
             self.saw_ctrl_c |= is_from_key and number == signal.SIGINT
             if self._has_begun:
-                self._guardian.pass_on(number, has_it=is_from_key)
+                self._supervisor.pass_on(number, already_delivered=is_from_key)
             else:
                 self._interruption = number
                 task.cancel()
@@ -154,7 +161,7 @@ class _LockedRun:
                 held = await self._lock.acquire(timeout_ms=left_ms)
             except LockTimeoutError as error:
                 is_busy = client.state.is_connected
-                if not is_busy or self._busy_status:  # With -E 0 it is no error, and cron would mail the line.
+                if not is_busy or self._busy_status:  # With -E 0 a busy lock is no error; cron would mail any output.
                     _complain(f"{self._lock.path} is taken" if is_busy else error)
                 return self._busy_status if is_busy else _FAILED
             end = await self._run_command(held)
@@ -164,7 +171,7 @@ class _LockedRun:
             except LockLostError:
                 is_lost = True
         if end is None:
-            _complain("the process that guards the command has died, so the command was killed")
+            _complain("the process that supervises the command has died, so the command was killed")
             return _FAILED
         if end.complaint:
             _complain(end.complaint)
@@ -177,19 +184,19 @@ class _LockedRun:
         timeout_s = self._client.timeout_ms / 1000
 
         def deadline_s() -> float:
-            return system.clock_s() + held.time_left_s  # In this order, a pause between the two cannot extend it.
+            return system.clock_s() + held.time_left_s  # Read the clock first, so a pause cannot extend the deadline.
 
         async def report() -> None:
-            while not await held.wait_lost(timeout_s * _REPORT * 1000):
-                self._guardian.move_deadline(deadline_s())
-            self._guardian.move_deadline(deadline_s())
+            while not await held.wait_lost(timeout_s * _REPORT_INTERVAL_FRACTION * 1000):
+                self._supervisor.move_deadline(deadline_s())
+            self._supervisor.move_deadline(deadline_s())
 
         self._has_begun = True
         variables = {"ZKSTORE_FENCE": str(held.fence), "ZKSTORE_LOCK_ZNODE": held.znode}
-        self._guardian.start(variables, deadline_s(), timeout_s * _GRACE)
+        self._supervisor.start(variables, deadline_s(), timeout_s * _GRACE_FRACTION)
         reporting = asyncio.create_task(report())
         try:
-            return await asyncio.to_thread(self._guardian.wait)
+            return await asyncio.to_thread(self._supervisor.wait)
         finally:
             reporting.cancel()
 
@@ -203,11 +210,11 @@ def _parser() -> Parser:
     )
     parser.add_argument("path", metavar="PATH", help="the lock's znode; Python programs and kazoo's may share it")
     parser.add_argument("misplaced", nargs="*", help=argparse.SUPPRESS)
-    patience = parser.add_mutually_exclusive_group()
-    patience.add_argument(
-        "-w", "--wait", dest="wait_ms", type=_ms_of, metavar="SECONDS", help="give up after so long (default: never)"
+    waiting = parser.add_mutually_exclusive_group()
+    waiting.add_argument(
+        "-w", "--wait", dest="wait_ms", type=_ms_of, metavar="SECONDS", help="give up after this long (default: never)"
     )
-    patience.add_argument(
+    waiting.add_argument(
         "-n", "--try-once", "--nonblock", dest="wait_ms", action="store_const", const=0, help="give up if it is taken"
     )
     parser.add_argument(
@@ -243,11 +250,11 @@ def _ms_of(word: str) -> float:
     except ValueError:
         seconds = math.nan
     if not 0 <= seconds * 1000 < math.inf:
-        raise argparse.ArgumentTypeError(f"{word!r} is no number of seconds, such as 30 or 0.5")
+        raise argparse.ArgumentTypeError(f"{word!r} is not a number of seconds, such as 30 or 0.5")
     return seconds * 1000
 
 
 def _status_of(word: str) -> int:
     if (status := parsing.non_negative(word)) > 255:
-        raise argparse.ArgumentTypeError(f"{word} is no exit status; give 0 to 255")
+        raise argparse.ArgumentTypeError(f"{word} is not an exit status; give 0 to 255")
     return status

@@ -1,16 +1,15 @@
-"""`zkstore`: finds the subcommand and hands it the rest of the arguments."""
+"""The entry point of `zkstore`: dispatches to a subcommand, and turns errors that reach it into messages."""
 
 from __future__ import annotations
 
 import errno
 import gc
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 from importlib import import_module
 from typing import Final
 
-from zkstore.cli import terminal as terminal_
+from zkstore.cli import terminal
 from zkstore.server.first_process import heed_signals
 from zkstore.version import VERSION
 
@@ -24,13 +23,13 @@ _BY_TASK: Final = {
     "Read and change data": {
         "shell": ("zkstore.cli.shell", "read and write znodes, with the commands of zkCli.sh"),
         "lock": ("zkstore.cli.lock", "run a command while holding a lock, as flock does on one machine"),
-        "link": ("zkstore.cli.link", "print the link that opens a server's web page as its owner"),
+        "link": ("zkstore.cli.link", "print the link that opens a server's web UI as its owner"),
     },
     "Look into history": {
         "inspect": ("zkstore.cli.inspect", "look into a data directory, a snapshot or a backup, without a server"),
-        "diff": ("zkstore.cli.diff", "compare two trees: moments, directories, backups or running servers"),
-        "undo": ("zkstore.cli.undo", "take back a txn, or the changes to a subtree"),
-        "forget": ("zkstore.cli.forget", "erase a znode's old data from history, for good"),
+        "diff": ("zkstore.cli.diff", "compare two trees: points in time, directories, backups or running servers"),
+        "undo": ("zkstore.cli.undo", "revert a txn, or the changes to a subtree"),
+        "forget": ("zkstore.cli.forget", "erase a znode's old data from history permanently"),
     },
     "Back up and repair": {
         "backup": ("zkstore.cli.backup", "write a backup file while the server runs"),
@@ -51,10 +50,10 @@ _BY_TASK: Final = {
 
 COMMANDS: Final = {name: command for commands in _BY_TASK.values() for name, command in commands.items()}
 
-_OBJECTS_BEFORE_COLLECTION: Final = 50_000
-"""What a command imports later, or makes itself, is looked through as rarely: hardly anything is there to collect."""
+_GC_THRESHOLD: Final = 50_000
+"""The garbage collector's threshold. It is high because commands create few reference cycles."""
 
-_HABITS: Final = {
+_SUGGESTIONS: Final = {
     **dict.fromkeys(("start", "start-foreground", "run", "server", "zkServer.sh"), "serve"),
     **dict.fromkeys(("cli", "client", "connect", "zkCli", "zkCli.sh"), "shell"),
     **dict.fromkeys(("stop", "restart"), "Ctrl-C, or `kill` with the server's process id"),
@@ -68,12 +67,12 @@ _HABITS: Final = {
     "snapshot": "backup",
     "upgrade": "`manual upgrade`",
 }
-"""What users of ZooKeeper's scripts type out of habit, and the command that does it here."""
+"""Commands that users of ZooKeeper and other tools type out of habit, and what to suggest instead."""
 
-_MIND_THE_CLIENTS_LOG: Final = ("lock", "shell")
+_MANAGE_CLIENT_LOG: Final = ("lock", "shell")
 """These commands decide for themselves which of the client's warnings to show."""
 
-_INTERRUPTED: Final = 130  # as shells count it
+_INTERRUPTED: Final = 130  # 128 + SIGINT, as in shells
 
 _HELP: Final = """\
 zkstore {version}: a durable coordination server that speaks the Apache ZooKeeper client protocol
@@ -91,32 +90,31 @@ usage: zkstore COMMAND [ARGUMENTS]
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run one subcommand; returns the exit code."""
-    terminal_.prepare_streams()
+    """Run one subcommand and return its exit code."""
+    terminal.prepare_streams()
     name, *rest = (sys.argv[1:] if arguments is None else arguments) or [""]
     try:
         try:
             code = _run(name, rest)
-        except SystemExit:  # of --help, which may not be written either
+        except SystemExit:  # After --help, flush here so that a write error is handled below.
             sys.stdout.flush()
             raise
         finally:
-            if (terminal := sys.modules.get("zkstore.cli.terminal")) is not None:  # Not every command imports it.
-                terminal.clear_status()
+            terminal.clear_status()
         sys.stdout.flush()
-    except KeyboardInterrupt:  # as soon as Ctrl-C comes: most of a short command's time goes into imports
+    except KeyboardInterrupt:  # Caught here to cover the imports, which take most of a short command's time.
         return _INTERRUPTED
-    except BaseExceptionGroup as errors:  # what trio makes of it where several tasks ran
+    except BaseExceptionGroup as errors:  # Trio wraps KeyboardInterrupt in a group when several tasks are running.
         if errors.split(KeyboardInterrupt)[1] is not None:
             raise
         return _INTERRUPTED
     except OSError as error:
-        if terminal_.is_unwritable(error):
-            terminal_.drop_output()
-            if not isinstance(error, BrokenPipeError):  # the reader has stopped on purpose
+        if terminal.is_unwritable(error):
+            terminal.drop_output()
+            if not isinstance(error, BrokenPipeError):  # A broken pipe means that the reader quit on purpose.
                 print(f"zkstore {name}: the output cannot be written: {error.strerror}", file=sys.stderr)
         elif error.filename is None and error.errno == errno.ENOENT:
-            print(f"zkstore {name}: the current directory is gone; change into one that is there", file=sys.stderr)
+            print(f"zkstore {name}: the current directory is gone; change to one that exists", file=sys.stderr)
         elif error.filename is None:
             raise
         else:
@@ -142,41 +140,27 @@ def _run(name: str, arguments: list[str]) -> int:
         print(f"zkstore {VERSION}")
         return 0
     if name not in COMMANDS:
-        near = _meant(name)
+        near = _suggestion(name)
         advice = f"did you mean {near}?" if near else f"choose from {', '.join(COMMANDS)}"
         if name.startswith("-") and not near:
             advice = "the command comes first, then its options: zkstore COMMAND [ARGUMENTS]"
         print(f"zkstore: unknown command {name!r}; {advice}", file=sys.stderr)
         return 2
     heed_signals()
-    gc.disable()  # Imports are most of a short command's time, and to look through what they make costs a tenth of it.
+    gc.disable()  # Imports dominate a short command's run time, and garbage collection would add a tenth to them.
     command = import_module(COMMANDS[name][0])
-    gc.freeze()  # All of that stays, and a server collects once before it serves.
-    gc.set_threshold(_OBJECTS_BEFORE_COLLECTION)
+    gc.freeze()  # The imported objects live until exit. A server runs one collection before it serves.
+    gc.set_threshold(_GC_THRESHOLD)
     gc.enable()
-    with nullcontext() if name in _MIND_THE_CLIENTS_LOG else _quiet_client():
+    with nullcontext() if name in _MANAGE_CLIENT_LOG else terminal.quiet_client_log():
         code: int = command.main(arguments)
     return code
 
 
-@contextmanager
-def _quiet_client() -> Iterator[None]:
-    """The client's warnings are for programmers. A command says in its own words what went wrong."""
-    import logging  # Takes some milliseconds, which a command of the shell need not wait for.
-
-    logger = logging.getLogger("zkstore.client")
-    level = logger.level
-    logger.setLevel(logging.ERROR)
-    try:
-        yield
-    finally:
-        logger.setLevel(level)
-
-
-def _meant(name: str) -> str:
-    """What would do in place of the unknown command `name`; "" if there is no guess."""
-    if name in _HABITS:
-        return _HABITS[name]
+def _suggestion(name: str) -> str:
+    """Return a suggestion for the unknown command `name`, or "" if there is none."""
+    if name in _SUGGESTIONS:
+        return _SUGGESTIONS[name]
     import difflib
 
     from zkstore.cli.shell.reference import PAGES

@@ -1,4 +1,4 @@
-"""`zkstore observe`: follow a running Apache ZooKeeper ensemble, which stays as it is."""
+"""`zkstore observe`: joins a running Apache ZooKeeper ensemble as an observer, without reconfiguring it."""
 
 from __future__ import annotations
 
@@ -32,20 +32,22 @@ from zkstore.zab.membership import WILDCARDS, Member, host_and_port
 
 logger = logging.getLogger(__name__)
 
-_OF_THE_ENSEMBLE: Final = re.compile(
+_SHARED_SETTINGS: Final = re.compile(
     "tick_ms|init_limit|sync_limit|frame_bytes_max|session_timeout_ms_.*|quorum_tls.*"
     "|skip_acl|digest_.*|super_digest|x509_super_user|enforce_auth.*|require_sasl|sasl_any_user"
 )
-"""The settings that all its servers share, by zkstore's names: timeouts, TLS between them, and access rules. Without
-the last an ensemble that demands a log-in would be open to everybody at its observer."""
+"""The settings that all servers of an ensemble share, by zkstore's names: timeouts, quorum TLS and access rules.
 
-_OF_TLS: Final = re.compile("secure_client_port|tls_.*")
-"""What an ensemble that serves clients by TLS alone has for them."""
+Without the access rules, the observer would expose the data of an ensemble that requires authentication.
+"""
+
+_CLIENT_TLS_SETTINGS: Final = re.compile("secure_client_port|tls_.*")
+"""The settings that are also copied if the ensemble serves clients over TLS only."""
 
 _HOSTS: Final = ("client_host", "secure_client_host")
 
 _HTTP_PORTS: Final = range(8080, 8100)
-"""The default, which another server or Apache's AdminServer often has, and those that are tried after it."""
+"""The default HTTP port and its fallbacks. Another server, or Apache's AdminServer, often has the default."""
 
 _OWN_DIRECTORY: Final = "Give the observer a directory of its own, such as --data-dir observed"
 
@@ -68,7 +70,7 @@ write from now on, so you get history, undo and backups. It also serves clients.
   --data-dir   a directory that no other server has used (default: ./data)
   --new        start empty, as for another ensemble; the old data moves to former-* in the data directory
   --my-id N    the observer's id, 1 to 254, which no other server has; by default derived from host and directory
-  FLAGS        any flag of `zkstore serve --help`. If port 8080 is taken, the page gets the next free port
+  FLAGS        any flag of `zkstore serve --help`. If port 8080 is taken, the web UI gets the next free port
 
 examples:
   zkstore observe zk1:2888,zk2:2888,zk3:2888 --client-port 2182 --data-dir observed
@@ -77,24 +79,24 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code, as `zkstore serve` does."""
+    """Run the observer. The exit codes are those of `zkstore serve`."""
     if not arguments or arguments[0] in ("-h", "--help"):
         print(_USAGE.rstrip())
         return 0 if arguments else 2
-    whom, *flags = arguments
-    if whom.startswith("-"):
+    target, *flags = arguments
+    if target.startswith("-"):
         print(f"{_USAGE.splitlines()[0]}; --help tells all", file=sys.stderr)
-        name = whom.partition("=")[0]
+        name = target.partition("=")[0]
         is_known = name in (_NEW, "--host") or name.removeprefix("--").replace("-", "_") in settings.BY_NAME
         advice = f"name the servers before {name}: zk1:2888,zk2:2888, or a zoo.cfg"
         print(f"zkstore observe: {advice if is_known else f'there is no option {name}'}", file=sys.stderr)
         return 2
     try:
-        if _is_file(whom):
-            derived = _from_file(Path(whom))
+        if _is_file(target):
+            derived = _from_file(Path(target))
         else:
             more_servers = list(takewhile(lambda each: not each.startswith("-") and not _is_file(each), flags))
-            derived, flags = ["--observe", ",".join([whom, *more_servers])], flags[len(more_servers) :]
+            derived, flags = ["--observe", ",".join([target, *more_servers])], flags[len(more_servers) :]
     except ConfigError as error:
         print(f"zkstore observe: {error}", file=sys.stderr)
         return 2
@@ -108,14 +110,14 @@ def main(arguments: list[str]) -> int:
 
 
 def _prepare(config: Config, *, is_new: bool, names_http_port: bool) -> Config:
-    """See to the data directory and the HTTP port. Raises ZkStoreError."""
+    """Check or clear the data directory, and choose a free HTTP port. Raises ZkStoreError."""
     place = directory.locate(config.data_dir, config.data_log_dir)
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{place.root} is in use by {holder}. {_OWN_DIRECTORY}")
     if is_new:
         if (kept := former_history.move(place)) is not None:
             logger.warning("this server starts empty; its old data is in %s, where `zkstore inspect` reads it", kept)
-    elif _is_of_own_server(place, config.data_log_dir):
+    elif _has_zkstore_txns(place, config.data_log_dir):
         raise ZkStoreError(
             f"{place.root} holds the data of a zkstore server, not of an observer; nothing was changed."
             f" {_OWN_DIRECTORY}, or move that data aside with --new"
@@ -126,13 +128,18 @@ def _prepare(config: Config, *, is_new: bool, names_http_port: bool) -> Config:
     port = next((each for each in _HTTP_PORTS if each not in own and _is_free(config.admin_host, each)), 0)
     if port != config.admin_port:
         where = f"port {port}" if port else "a free port"
-        logger.warning("port %d is taken, so the page is on %s; --admin-port chooses another", config.admin_port, where)
+        logger.warning(
+            "port %d is taken, so the web UI is on %s; --admin-port chooses another", config.admin_port, where
+        )
     return replace(config, admin_port=port)
 
 
-def _is_of_own_server(place: directory.DataDirectory, log_directory: Path | None) -> bool:
-    """Whether zkstore has decided on txns here. What was only imported or restored may be of the observed ensemble."""
-    # The server's start explains what cannot be read.
+def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None) -> bool:
+    """Return whether the directory has txns that a zkstore leader committed.
+
+    Data that was only imported or restored does not count, because it may come from the observed ensemble.
+    """
+    # Ignore read errors here; the server reports them when it starts.
     with suppress(StorageError, OSError):
         if not (place.root / "lock").exists():
             return False
@@ -143,19 +150,21 @@ def _is_of_own_server(place: directory.DataDirectory, log_directory: Path | None
             if not facts.ensemble_id:
                 return facts.has_segments
             record = None if facts.checkpoint is None else source.view(facts.checkpoint.zxid).get(CONFIG)
-        # zkstore's first leader names the members by a txn. Apache does so only in a reconfig, whose zxid is their
-        # version.
+        # zkstore's first leader writes the membership in a txn. Apache does that only in a reconfig, and then the
+        # membership's version is that txn's zxid, not the start of an epoch.
         is_first_version = record is not None and (data_of(record) or b"").endswith(b"00000000")
         return record is not None and is_first_version and counter_of(stat_of(record).mzxid) > 0
     return False
 
 
-def _is_file(whom: str) -> bool:
-    return Path(whom).is_file() or os.sep in whom or re.search(r"\.(cfg|conf|properties|toml)\b", whom) is not None
+def _is_file(target: str) -> bool:
+    return (
+        Path(target).is_file() or os.sep in target or re.search(r"\.(cfg|conf|properties|toml)\b", target) is not None
+    )
 
 
 def _from_file(path: Path) -> list[str]:
-    """The flags that say what a server's file says of its ensemble. Raises ConfigError."""
+    """Derive the observer's flags from a voter's configuration file. Raises ConfigError."""
     if not path.is_file():
         what = "a directory" if path.is_dir() else "no such file"
         raise ConfigError(f"{path}: {what}; give a server's zoo.cfg, or name the voters, as in zk1:2888,zk2:2888")
@@ -167,21 +176,23 @@ def _from_file(path: Path) -> list[str]:
         raise ConfigError(f"{path}: no server.N line names a server. {ALONE}")
     members = server_lines.read(lines).members
     voters = [member for member in members if member.is_voter]
-    if len(voters) == 1 and _may_stand_alone(given):
-        raise ConfigError(f"{lines.where}: server.{voters[0].server_id} is the only voter, so it stands alone. {ALONE}")
+    if len(voters) == 1 and _is_standalone_enabled(given):
+        raise ConfigError(
+            f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {ALONE}"
+        )
     values = [(setting.field, each.value) for each in given if (setting := settings.find(_key(each))) is not None]
     values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client] + values
     has_plain_port = any(member.client for member in members) or "client_port" in dict(values)
-    # Then there shall be none here, either.
-    is_by_tls_alone = "secure_client_port" in dict(values) and not has_plain_port
+    # If the ensemble has no plain port, the observer must not open one either.
+    is_tls_only = "secure_client_port" in dict(values) and not has_plain_port
     hosts = {member.client.host for member in members if member.client}
-    if len(hosts) == 1 and not hosts & WILDCARDS:  # as behind proxies, each on its own machine
+    if len(hosts) == 1 and not hosts & WILDCARDS:  # All share one bind address, as they do behind per-machine proxies.
         values = [("client_host", hosts.pop()), *values]
     flags = {"observe": ",".join(map(_named, voters))}
     for field, value in values:
         if (
-            _OF_THE_ENSEMBLE.fullmatch(field)
-            or (is_by_tls_alone and _OF_TLS.fullmatch(field))
+            _SHARED_SETTINGS.fullmatch(field)
+            or (is_tls_only and _CLIENT_TLS_SETTINGS.fullmatch(field))
             or (field in _HOSTS and _is_free(value, 0))
         ):
             flags[field] = value
@@ -193,7 +204,7 @@ def _key(given: Given) -> str:
 
 
 def _is_free(host: str, port: int) -> bool:
-    """Whether this machine can listen there. For port 0: whether it has that address, as a file may be another's."""
+    """Return whether this machine can listen at the address. Port 0 only tests whether the host is local."""
     try:
         for listener in listen(host, port, None):
             listener.socket.close()
@@ -202,8 +213,8 @@ def _is_free(host: str, port: int) -> bool:
     return True
 
 
-def _may_stand_alone(given: Iterable[Given]) -> bool:
-    """Whether a server whose line is the only one opens no port for others: so it is unless standaloneEnabled=false."""
+def _is_standalone_enabled(given: Iterable[Given]) -> bool:
+    """Return whether a sole server runs standalone, without a quorum port. It does unless standaloneEnabled=false."""
     values = [each.value for each in given if settings.find(each.key) is settings.BY_NAME["standalone_enabled"]]
     return not values or values[-1].strip().lower() != "false"
 

@@ -1,4 +1,4 @@
-"""How undo and restore show their planned writes before they make them."""
+"""Output and options that `undo` and `restore` share for their planned writes."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ def step_text(step: SubtreeWrite) -> str:
     if step.verb in (StepVerb.SET, StepVerb.DELETE):
         known.insert(0, f"is {preview(step.was)}")
     if step.counter:
-        known.append(f"sequential names go on at {step.counter}")
+        known.append(f"sequential names continue at {step.counter}")
     return " ".join(words) + (f"  ({', '.join(known)})" if known else "")
 
 
 def step_value(step: SubtreeWrite) -> dict[str, Any]:
-    """The same as a JSON value."""
+    """Convert a planned write to a JSON value."""
     value: dict[str, Any] = {"do": step.verb.value, "path": path_text(step.path.encode()), "version": step.version}
     if step.verb in (StepVerb.CREATE, StepVerb.SET):
         value |= data_value(step.data)
@@ -42,7 +42,7 @@ def step_value(step: SubtreeWrite) -> dict[str, Any]:
 
 
 def add_advance_max(parser: argparse.ArgumentParser) -> None:
-    """The flag that bounds the work for one counter of sequential names."""
+    """Add --advance-max, which bounds the work spent on restoring one counter of sequential names."""
     parser.add_argument(
         "--advance-max",
         type=int,
@@ -54,6 +54,6 @@ def add_advance_max(parser: argparse.ArgumentParser) -> None:
 
 
 def complain(command: str, error: Exception) -> None:
-    """Say why it failed, and how far it got."""
+    """Print an error, followed by its notes on how far the command got."""
     for message in (f"zkstore {command}: {credentials.explain(error)}", *getattr(error, "__notes__", ())):
         terminal.complain(message)

@@ -1,6 +1,7 @@
-"""How far a long command is, on stderr: one line that replaces itself on a terminal, and a few lines in a log.
+"""Progress reports on stderr: one updating line on a terminal, or occasional lines in a log.
 
-The work reports in plain texts. One that says "1,200 of 5,000" gets the share that is done and the time that is left.
+The work reports its progress as plain text. A report that contains a count such as "1,200 of 5,000" is shown with a
+percentage and an estimate of the remaining time.
 """
 
 from __future__ import annotations
@@ -13,23 +14,23 @@ from typing import IO, Final
 
 from zkstore.cli import terminal
 
-_PATIENCE_S: Final = 1.0
-"""Quicker work says nothing. In a log, the pause between lines begins with this and doubles."""
+_INITIAL_DELAY_S: Final = 1.0
+"""Work that finishes sooner prints no progress. In a log, the interval between lines starts here and doubles."""
 
 _LOG_PAUSE_S_MAX: Final = 60.0
 _TERMINAL_PAUSE_SHARE: Final = 0.2
 _SHARE_FOR_ESTIMATE: Final = 0.02
-_DONE_OF_ALL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")
+_DONE_OF_TOTAL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")
 
 LANDING: Final = {"znodes written": 2.0, "reading back": 1.0, "trying a start": 1.0}
-"""The steps that make a new data directory."""
+"""The steps of creating a data directory, with their relative durations."""
 
 
 class ProgressMeter:
-    """Takes the reports of one command.
+    """Shows one command's progress reports.
 
-    `steps` has some words of each step's reports, in order, with how long the step takes compared with the others.
-    Share and time are those of all steps together; for any other report they are those of its own step.
+    `steps` maps a phrase from each step's reports, in order, to that step's relative duration. For these reports, the
+    percentage and remaining time cover all steps. For any other report, they cover only its own step.
     """
 
     def __init__(
@@ -59,7 +60,7 @@ class ProgressMeter:
             return
         line = f"{self._name}: {estimate}{text}"
         if self._is_terminal:
-            self._next_s = now_s + _PATIENCE_S * _TERMINAL_PAUSE_SHARE
+            self._next_s = now_s + _INITIAL_DELAY_S * _TERMINAL_PAUSE_SHARE
             terminal.show_status(line, self._errors)
         else:
             self._pause_s = min(2 * self._pause_s, _LOG_PAUSE_S_MAX)
@@ -67,7 +68,7 @@ class ProgressMeter:
             print(line, file=self._errors, flush=True)
 
     def _estimate(self, text: str, now_s: float) -> str:
-        match = _DONE_OF_ALL.search(text)
+        match = _DONE_OF_TOTAL.search(text)
         if match is None:
             return ""
         done, total = (int(number.replace(",", "")) for number in match.group(1, 2))
@@ -87,8 +88,8 @@ class ProgressMeter:
 
 
 def progress_to_stderr(name: str, steps: Mapping[str, float] | None = None) -> ProgressMeter:
-    """The meter of the command `name`, from now on."""
-    return ProgressMeter(name, steps or {}, sys.stderr, _PATIENCE_S)
+    """Return a progress meter for the command `name`, with its clock starting now."""
+    return ProgressMeter(name, steps or {}, sys.stderr, _INITIAL_DELAY_S)
 
 
 def _time_left(left_s: float) -> str:

@@ -1,4 +1,4 @@
-"""`zkstore restore`: a tree of the past becomes a new data directory, or one subtree of it goes into a live server."""
+"""`zkstore restore`: restores an earlier tree into a new data directory, or one subtree into a live server."""
 
 from __future__ import annotations
 
@@ -35,16 +35,16 @@ from zkstore.model import record as records_
 
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses
-the moment, as far as SOURCE reaches back.
+the zxid or time, as far as SOURCE reaches back.
 
 A new directory gets everything: znodes with their Stats and ACLs, sessions, and ephemerals until their sessions expire.
 It does not get the members in /zookeeper/config: the configuration of the new servers names them. For an ensemble, copy
-the directory to every server. Clients get their sessions back or hear that these have expired, and their watches fire.
+the directory to every server. Clients resume their sessions or learn that they have expired, and their watches fire.
 
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
-sequential names. Ephemerals are left out, and Stats begin anew. If the path is in use, you need --overwrite, which also
-deletes what has come since. An ACL that would refuse the writes has an entry for you until they are made. A large
-subtree goes in several transactions; if the command is cut off, run it again to finish.
+sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also
+deletes znodes created since. An ACL that would refuse the writes gets a temporary entry for you. A large
+subtree goes in several transactions; if the command is interrupted, run it again to finish.
 
 Exit code 0: it is done (or shown); 1: it could not be done; 2: wrong usage.
 
@@ -55,7 +55,7 @@ examples:
   zkstore restore monday.zkb --subtree /app --as /app-of-monday --to 127.0.0.1:2181
 """
 
-_TELL_EVERY: Final = 1_000
+_PROGRESS_INTERVAL: Final = 1_000
 
 
 def main(arguments: list[str]) -> int:
@@ -109,7 +109,7 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
     below: str = options.subtree
     for path in filter(None, (below, options.target)):
         if flaw := paths.flaw(path.encode("utf-8", "surrogateescape")):
-            raise StorageError(f"{path!r} is no path of a znode: {flaw}")
+            raise StorageError(f"{path!r} is not a znode path: {flaw}")
     view = source.view(zxid)
     znodes = _counted(view.znodes(below.encode()), progress)
     wanted, ephemerals = subtrees.placed(znodes, below.encode(), (options.target or below).encode())
@@ -139,14 +139,13 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
 
 def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], None]) -> Iterator[tuple[bytes, bytes]]:
     for count, znode in enumerate(znodes, 1):
-        if count % _TELL_EVERY == 0:
-            progress(f"{count:,} znodes of the past are read")
+        if count % _PROGRESS_INTERVAL == 0:
+            progress(f"{terminal.counted(count, 'znode')} read from the source")
         yield znode
 
 
-async def _is_something(client: Client, target: str) -> bool:
-    """Whether there is anything to be overwritten. The root is always there, and counts once a client has changed
-    it."""
+async def _would_overwrite(client: Client, target: str) -> bool:
+    """Return whether restoring would overwrite anything. The root counts only if a client has changed it."""
     stat = await client.exists(target)
     if target != "/" or stat is None:
         return stat is not None
@@ -157,24 +156,24 @@ async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progres
     now: dict[bytes, bytes] = {}
     async for path, record in subtrees.read(client, target):
         now[path.encode()] = record
-        progress(f"{len(now):,} znodes of the server are read")
+        progress(f"{terminal.counted(len(now), 'znode')} read from the server")
     plan = planner.plan(await subtrees.changes(client, now, wanted), checks_versions=False)
     plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))  # deletes last
     return plan
 
 
-def _is_rest(plan: Plan) -> bool:
-    """Whether it finishes a restore that was cut off: all that is there is an untouched copy, and something is left."""
+def _resumes_restore(plan: Plan) -> bool:
+    """Return whether the plan resumes an interrupted restore: work remains, and all znodes are unmodified copies."""
     return bool(plan.steps and not plan.ephemerals) and all(
         then is not None
         and planner.is_begun(now, then)
-        and (path == paths.ROOT or (not records_.stat_of(now).version and _born(now) != _born(then)))
+        and (path == paths.ROOT or (not records_.stat_of(now).version and _creation(now) != _creation(then)))
         for path, now, then in plan.changes
         if now is not None
     )
 
 
-def _born(record: bytes) -> tuple[int, int]:
+def _creation(record: bytes) -> tuple[int, int]:
     stat = records_.stat_of(record)
     return stat.czxid, stat.ctime_ms
 
@@ -193,7 +192,7 @@ async def _restore_subtree(
         parent = paths.parent_of(target.encode()).decode()
         if await client.exists(parent) is None:
             raise NoNodeError(f"{parent}, below which {target} is to be created")
-        is_guarded = not options.overwrite and await _is_something(client, target)
+        is_guarded = not options.overwrite and await _would_overwrite(client, target)
         try:
             plan = await _plan(client, target, wanted, progress)
         except (NodeExistsError, NoAuthError) as error:
@@ -202,10 +201,10 @@ async def _restore_subtree(
             if isinstance(error, NoAuthError):
                 raise
             raise StorageError(
-                f"{error.path} is ephemeral on the server, and its session lives",
+                f"{error.path} is ephemeral on the server, and its session is still open",
                 advice="End that session first; nothing was written",
             ) from error
-        if is_guarded and not _is_rest(plan):
+        if is_guarded and not _resumes_restore(plan):
             raise in_use
         if options.dry_run:
             return plan, []
@@ -220,7 +219,7 @@ def _parser() -> Parser:
     )
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a backup, a data directory or a snapshot folder")
     parser.add_argument("directory", type=Path, nargs="?", metavar="DIR", help="the new data directory; must be empty")
-    parser.add_argument("--at", metavar="ZXID|TIME", help="the tree as it was then, as far as history reaches back")
+    parser.add_argument("--at", metavar="ZXID|TIME", help="restore the tree as of this zxid or time (default: now)")
     parser.add_argument("--to", metavar="HOST:PORT,...", help="a live server, or the servers of an ensemble")
     parser.add_argument("--subtree", metavar="PATH", help="the subtree to restore into the live server")
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""`zkstore status`: the servers of an ensemble side by side, and whether they are one."""
+"""`zkstore status`: shows an ensemble's servers in a table, and checks that they have one leader and equal trees."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from zkstore.net import local_sockets
 from zkstore.wire.versions import Versions
 
 _EPILOG: Final = """\
-Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or lone server.
+Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or standalone server.
 It also asks localhost:2181 if another program listens there, or if it finds no server.
 
 columns:
@@ -33,7 +33,7 @@ columns:
   DIGEST   whether its tree equals the leader's, at the last zxid for which both have a digest
   HISTORY  how far back its history reaches, and how much of its disk budget that takes
 
-A dash means that the server did not tell. A server on another machine tells everything only if its
+A dash means that the server did not report the value. A remote server reports everything only if its
 4lw.commands.whitelist has mntr, hash and dirs.
 
 exit codes:
@@ -46,10 +46,10 @@ examples:
   zkstore status zk1:2181,zk2:2181,zk3:2181
 """
 
-_USUAL: Final = Address("localhost", 2181)
+_DEFAULT_ADDRESS: Final = Address("localhost", 2181)
 _HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSIONS", "CLIENTS", "DISK", "HISTORY")
 _AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
-_LEFT: Final = frozenset({0, 1, 5, 9})
+_LEFT_ALIGNED: Final = frozenset({0, 1, 5, 9})
 
 
 def main(arguments: list[str]) -> int:
@@ -65,7 +65,7 @@ def main(arguments: list[str]) -> int:
         [{address: _server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
     )
     surveys = []
-    for group in groups or [{_USUAL: None}]:
+    for group in groups or [{_DEFAULT_ADDRESS: None}]:
         http_ports = {address: port for address, server in group.items() if server and (port := _http_port(server))}
         found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named)
         for surveyed, server in zip(found.servers, group.values(), strict=False):
@@ -78,7 +78,7 @@ def main(arguments: list[str]) -> int:
     if not named and not groups and any(server.trouble for server in surveys[0].servers):
         why = "no server was found on this machine"
         if not local_sockets.is_visible():
-            why = f"this system does not show which servers run, and none answers at port {_USUAL.port}"
+            why = f"this system does not show which servers run, and none answers at port {_DEFAULT_ADDRESS.port}"
         terminal.complain(
             f"zkstore status: {why}. Start one with `zkstore serve`, or name the servers:"
             " `zkstore status HOST:PORT,...`"
@@ -98,15 +98,15 @@ def _server_at(address: Address, here: Iterable[ServerHere]) -> ServerHere | Non
 
 
 def _local_groups(here: Sequence[ServerHere], is_secure: bool) -> list[dict[Address, ServerHere | None]]:
-    """The servers of this machine by ensemble, in the order of their ports."""
+    """Group this machine's servers by ensemble, sorted by port."""
     groups: list[dict[Address, ServerHere | None]] = []
     for servers in local_servers.by_ensemble(here):
         at = {Address(*address): each for each in servers if (address := each.client_address(is_secure=is_secure))}
         if at:
             groups.append({address: at[address] for address in sorted(at)})
-    usual = {each.host for each in local_sockets.tcp_sockets(_USUAL.port) if each.is_listening}
-    if usual & {"0.0.0.0", "::", "127.0.0.1", "::1"} and _server_at(_USUAL, here) is None:
-        groups.append({_USUAL: None})  # Apache's, an older release, or another user's
+    usual = {each.host for each in local_sockets.tcp_sockets(_DEFAULT_ADDRESS.port) if each.is_listening}
+    if usual & {"0.0.0.0", "::", "127.0.0.1", "::1"} and _server_at(_DEFAULT_ADDRESS, here) is None:
+        groups.append({_DEFAULT_ADDRESS: None})  # Apache ZooKeeper, an older release, or another user's server
     return sorted(groups, key=lambda group: min(address.port for address in group))
 
 
@@ -117,7 +117,7 @@ def _http_port(server: ServerHere) -> Address | None:
 
 
 def _as_text_of_local(surveyed: Survey) -> str:
-    """With what the user has not said: where the data is, and that voters are missing."""
+    """Format a survey of discovered servers, adding their data directories and a note on missing voters."""
     lines = [as_text(surveyed)]
     if directories := [server.data_dir for server in surveyed.servers if server.data_dir]:
         lines.append(f"data: {', '.join(directories)}")
@@ -132,7 +132,7 @@ def _as_text_of_local(surveyed: Survey) -> str:
 
 
 def as_text(surveyed: Survey) -> str:
-    """The table, and what is to be said of all together."""
+    """Format a survey as a table, followed by the findings, the versions and the state of the C extension."""
     rows = [_HEADINGS, *map(_row, surveyed.servers)]
     widths = [max(len(row[column]) for row in rows if len(row) > 2) for column in range(len(_HEADINGS))]
     widths[0] = max(len(row[0]) for row in rows)
@@ -140,7 +140,7 @@ def as_text(surveyed: Survey) -> str:
         [
             *(_line(row, widths) for row in rows),
             "",
-            *(surveyed.findings or [_all_is_well(surveyed.servers)]),
+            *(surveyed.findings or [_healthy_summary(surveyed.servers)]),
             *_versions(surveyed),
             *_extension(surveyed.servers),
         ]
@@ -158,14 +158,14 @@ def _row(server: SurveyedServer) -> tuple[str, ...]:
         _text(server.lag),
         _AGREEMENT[server.agrees],
         _text(server.sessions),
-        _text(None if server.connections is None else server.connections - 1),  # without the connection that asked
+        _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
         "-" if server.disk_bytes is None else size_text(server.disk_bytes),
         _history(server),
     )
 
 
 def _history(server: SurveyedServer) -> str:
-    """How far it reaches back, and what that takes of how much it may."""
+    """Format how far back a server's history reaches, and how much of its budget it uses."""
     if server.history_bytes is None or server.history_bytes_max is None:
         return "-"
     size = f"{size_text(server.history_bytes)} of {size_text(server.history_bytes_max)}"
@@ -174,7 +174,7 @@ def _history(server: SurveyedServer) -> str:
 
 def _line(row: Sequence[str], widths: Iterable[int]) -> str:
     cells = [
-        cell.ljust(width) if column in _LEFT else cell.rjust(width)
+        cell.ljust(width) if column in _LEFT_ALIGNED else cell.rjust(width)
         for column, (cell, width) in enumerate(zip(row, widths, strict=False))
     ]
     return "  ".join(cells).rstrip()
@@ -184,22 +184,22 @@ def _text(number: int | None) -> str:
     return "-" if number is None else str(number)
 
 
-def _all_is_well(servers: Sequence[SurveyedServer]) -> str:
+def _healthy_summary(servers: Sequence[SurveyedServer]) -> str:
     leader = next((server for server in servers if server.mode == "leader"), None)
     if leader is None and servers[0].mode != "standalone":
         return f"a server that is not shown leads in epoch {servers[0].epoch}"
     if leader is None:
-        return f"{servers[0].address} stands alone"
-    learning = len(servers) - 1
+        return f"{servers[0].address} runs standalone"
+    learners = len(servers) - 1
     compared = sum(server.agrees is True for server in servers if server is not leader)
-    agreement = f"{compared} of {learning} others compared, and they agree"
-    if learning and not compared:
+    agreement = f"{compared} of {learners} others compared, and they agree"
+    if learners and not compared:
         agreement = "no other tree could be compared with its own"
     return f"{leader.address} leads in epoch {leader.epoch}; {agreement}"
 
 
 def _versions(surveyed: Survey) -> Iterator[str]:
-    """Which releases run, and whether servers can go back to the one before."""
+    """Yield lines on the releases in use, and on whether servers can go back to release 0.1.0."""
     releases = {server.release for server in surveyed.servers if server.release}
     if len(releases) == 1:
         yield f"release: {releases.pop()}"
@@ -222,15 +222,15 @@ def _versions(surveyed: Survey) -> Iterator[str]:
     if any(each.downgrade_ordered for each in surveyed.servers):
         held = ", and is kept there until `zkstore downgrade --cancel`" if can_go_back else ", and is to be lowered"
     safe = (
-        "servers can go back to the release before"
+        "servers can go back to release 0.1.0"
         if can_go_back
-        else "`zkstore downgrade` first, to go back to the release before"
+        else "run `zkstore downgrade` before going back to release 0.1.0"
     )
     yield f"the ensemble's version is {version}{held}: {safe}{f'; {spoken}' if spoken else ''}"
 
 
 def _extension(servers: Sequence[SurveyedServer]) -> Iterator[str]:
-    """Which servers run with the C extension, and why the others do not. Older releases do not tell."""
+    """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
     for state, meaning in quick.MEANINGS.items():
         addresses = [server.address for server in servers if server.extension is state]
         if len(addresses) == 1:
@@ -240,16 +240,19 @@ def _extension(servers: Sequence[SurveyedServer]) -> Iterator[str]:
 
 
 def _ensemble_version(surveyed: Survey) -> tuple[int | None, bool | None]:
-    """As the servers say; a lagging one does not know the newest yet. None where none says."""
-    telling = [server for server in surveyed.servers if server.ensemble_version is not None]
-    version = max((server.ensemble_version or 0 for server in telling), default=None)
-    return version, all(server.can_go_back for server in telling) if telling else None
+    """Return the highest reported ensemble version, since a server may lag, and whether all servers can go back.
+
+    Both are None if no server reports a version.
+    """
+    reporting = [server for server in surveyed.servers if server.ensemble_version is not None]
+    version = max((server.ensemble_version or 0 for server in reporting), default=None)
+    return version, all(server.can_go_back for server in reporting) if reporting else None
 
 
 def as_json(*groups: Survey) -> str:
-    """An object with `servers`, `findings`, and what holds for all; zxids are text, as ZooKeeper prints them.
+    """Format surveys as one JSON object with `servers`, `findings` and ensemble-wide fields. Zxids are hex strings.
 
-    `groups` lists the addresses of each ensemble or lone server.
+    The field `groups` lists the addresses of each ensemble or standalone server.
     """
     surveyed = Survey(
         [each for one in groups for each in one.servers], [each for one in groups for each in one.findings]

@@ -1,5 +1,4 @@
-"""What commands print: escaped for a terminal, so that a user's text cannot control it, and unchanged for anything
-else."""
+"""Prints the output of commands. Text is escaped on a terminal, so data cannot control it, and unchanged elsewhere."""
 
 from __future__ import annotations
 
@@ -10,7 +9,7 @@ import json
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
 
 from zkstore.model import escaping
@@ -21,10 +20,10 @@ _showing_status: Final[set[IO[str]]] = set()
 
 
 def say(text: str, *, is_json: bool = False) -> None:
-    """Lines of an answer. Bytes that `surrogateescape` has made text of come out as they were."""
+    """Print text on stdout. Unless that is a terminal, `surrogateescape` characters become their original bytes."""
     clear_status()
     is_terminal, out = sys.stdout.isatty(), getattr(sys.stdout, "buffer", None)
-    if is_terminal or out is None:  # there is none after a prompt, nor where a program has put a stream of its own
+    if is_terminal or out is None:  # There is no buffer if the prompt or an embedding program replaced stdout.
         escape = escaping.in_json if is_json else escaping.in_lines
         print(escape(text) if is_terminal else text, flush=True)
         return
@@ -34,12 +33,12 @@ def say(text: str, *, is_json: bool = False) -> None:
 
 
 def say_value(value: Any, *, indent: int | None = None, is_ascii: bool = False) -> None:
-    """An answer for programs."""
+    """Print a value as JSON."""
     say(_dumps(value, indent) if is_ascii else json_text(value, sys.stdout, indent), is_json=True)
 
 
 def json_text(value: Any, stream: IO[str], indent: int | None = None) -> str:
-    """JSON for a stream: what its encoding lacks has to be escaped in JSON's own way."""
+    """Serialise a value as JSON, with ASCII escapes if the stream's encoding cannot represent it."""
     text = _dumps(value, indent, is_ascii=False)
     try:
         text.encode(getattr(stream, "encoding", None) or "utf-8")
@@ -56,8 +55,8 @@ def _dumps(value: Any, indent: int | None, *, is_ascii: bool = True) -> str:
 
 
 def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
-    """The pieces of JSON on one line, without recursion. Keys have to be text."""
-    stack: list[tuple[str, tuple[Any, ...]]] = [("", (value,))]  # text, and the value that follows it if there is one
+    """Yield a value's JSON in pieces, without recursion or indentation. Keys must be strings."""
+    stack: list[tuple[str, tuple[Any, ...]]] = [("", (value,))]  # literal text, and the value after it, if any
     while stack:
         text, following = stack.pop()
         yield text
@@ -80,13 +79,27 @@ def complain(text: str) -> None:
     print(on_a_line(escaping.cut(text, escaping.MESSAGE_CHARACTERS_MAX), sys.stderr), file=sys.stderr, flush=True)
 
 
+@contextmanager
+def quiet_client_log() -> Iterator[None]:
+    """Suppress the client's warnings, which are meant for programmers. Commands report failures themselves."""
+    import logging  # Takes some milliseconds, which a single shell command avoids.
+
+    logger = logging.getLogger("zkstore.client")
+    level = logger.level
+    logger.setLevel(logging.ERROR)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
+
+
 def can_redraw(stream: IO[str]) -> bool:
-    """Whether a line can be replaced there."""
+    """Return whether the stream is a terminal on which a line can be overwritten."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
 def show_status(text: str, stream: IO[str]) -> None:
-    """A line on a terminal that the next one replaces, and that goes before anything else is said."""
+    """Show a status line. The next status line replaces it, and any other output erases it first."""
     columns = 0
     with suppress(OSError):
         columns = os.get_terminal_size(stream.fileno()).columns
@@ -104,54 +117,54 @@ def clear_status() -> None:
 
 
 def on_a_line(text: str, stream: IO[str] | None = None) -> str:
-    """What a user has named, for a line of the answer or of `stream`."""
+    """Escape user-supplied text for use within one line, if `stream` (by default stdout) is a terminal."""
     return escaping.on_a_line(text) if (stream or sys.stdout).isatty() else text
 
 
 def counted(number: int, what: str) -> str:
-    """A number with its noun: "1 znode", "2,000 znodes"."""
+    """Format a count with its noun: "1 znode", "2,000 znodes"."""
     return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
 # --- standard streams that are closed, or whose encoding lacks characters -----------------------------
 
 _MODES: Final = (("stdin", "r", os.O_RDONLY), ("stdout", "w", os.O_RDONLY), ("stderr", "w", os.O_WRONLY))
-"""A closed output is an error at the first write: /dev/null refuses writes where it is open only for reading."""
+"""How to reopen a closed stream on /dev/null. stdout is opened read-only, so that the first write to it still fails."""
 
-_ALIKE: Final = str.maketrans("─│├└…█▉▊▋▌▍▎▏·µ", "-||`.#####   .u")
-"""What drawings are made of, in ASCII."""
+_ASCII_SUBSTITUTES: Final = str.maketrans("─│├└…█▉▊▋▌▍▎▏·µ", "-||`.#####   .u")
+"""ASCII substitutes for line-drawing and other special characters."""
 
-_OF_OUTPUT: Final = frozenset({errno.EPIPE, errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF})
+_OUTPUT_ERRNOS: Final = frozenset({errno.EPIPE, errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF})
 
 SHOWN: Final = "zkstore.shown"
 
 
 def prepare_streams() -> None:
-    """Open what is closed, and have what a stream cannot show escaped instead of ending the command."""
+    """Reopen closed standard streams, and make the output escape unencodable characters instead of raising."""
     for name, mode, flags in _MODES:
         if getattr(sys, name) is None:
-            # The lowest free number, which is the stream's own: else a file of the data directory might get it.
+            # This takes the lowest free descriptor, which is the stream's own. Otherwise a data file might get it.
             descriptor = os.open(os.devnull, flags)
             setattr(sys, name, os.fdopen(descriptor, mode, encoding="utf-8"))
-    codecs.register_error(SHOWN, _shown)
+    codecs.register_error(SHOWN, _escape_unencodable)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors=SHOWN)
 
 
 def is_unwritable(error: OSError) -> bool:
-    """Whether it is the output that takes nothing; errors about other files carry a file name."""
-    return error.filename is None and error.errno in _OF_OUTPUT
+    """Return whether an error comes from writing the output. Errors about other files carry a file name."""
+    return error.filename is None and error.errno in _OUTPUT_ERRNOS
 
 
 def drop_output() -> None:
-    """Let what could not be written go nowhere, or the interpreter complains of it when it exits."""
+    """Redirect stdout to /dev/null, so that the interpreter's flush at exit does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _shown(error: UnicodeError) -> tuple[str, int]:
-    """For characters that an encoding does not have."""
+def _escape_unencodable(error: UnicodeError) -> tuple[str, int]:
+    """Replace the characters that an encoding lacks. This is a codec error handler."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
-    text = escaping.on_a_line(error.object[error.start : error.end].translate(_ALIKE))
+    text = escaping.on_a_line(error.object[error.start : error.end].translate(_ASCII_SUBSTITUTES))
     return text.encode("ascii", "backslashreplace").decode("ascii"), error.end

@@ -1,4 +1,4 @@
-"""The flags that ask for TLS, and the dialler that follows from them. `tls_options` is loaded only if TLS is used."""
+"""The TLS flags that commands share. `tls_options`, which interprets them, is imported only if TLS may be in use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The flags that `tls_options.from_arguments` reads."""
+    """Add the flags that `tls_options.from_arguments` reads."""
     parser.add_argument("--tls", action="store_true", help="connect by TLS; --ca, --cert and --key imply it")
     parser.add_argument("--ca", metavar="FILE", type=Path, help="authorities to trust: PEM, PKCS12 or JKS")
     parser.add_argument("--cert", metavar="FILE", type=Path, help="your certificate and its key: PEM, PKCS12 or JKS")
@@ -32,26 +32,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def are_given(options: argparse.Namespace) -> bool:
-    """Whether any of these flags was given."""
+    """Return whether any TLS flag was given."""
     return any((options.tls, options.ca, options.cert, options.key, options.properties))
 
 
 def may_ask(options: argparse.Namespace) -> bool:
-    """Whether anything is said that may be about TLS, be it in a variable for other commands."""
+    """Return whether a flag, or a variable with JVM options, may request TLS."""
     return are_given(options) or any(map(os.environ.get, JAVA_OPTIONS))
 
 
 def tls_context(options: argparse.Namespace) -> ssl.SSLContext | None:
-    """None for no TLS; `options` are of `add_arguments`. Raises ConfigError."""
+    """Return the SSL context for the flags of `add_arguments`, or None for plain TCP. Raises ConfigError."""
     if not may_ask(options):
         return None
-    from zkstore.cli import tls_options  # Most commands speak no TLS, and do not wait for its imports.
+    from zkstore.cli import tls_options  # Imported here so that commands without TLS start faster.
 
     return tls_options.make_context(tls_options.from_arguments(options))
 
 
 def dialler(options: argparse.Namespace) -> StreamDialler:
-    """What `client.connect` takes. Raises ConfigError."""
+    """Return the `dial` argument for `client.connect`. Raises ConfigError."""
     from zkstore.client.session.connection import dial_tcp, dial_tls
 
     context = tls_context(options)

@@ -1,4 +1,4 @@
-"""An SSL context for a command, made from its TLS flags or from a file of properties as zkCli.sh takes it."""
+"""Builds a command's SSL context from its TLS flags or from a zkCli.sh properties file."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _TERMINAL: Final = Path("/dev/tty")
 
 
 class TlsOptions(NamedTuple):
-    """What was asked for.
+    """A command's TLS configuration.
 
     Attributes:
-        given: what a file of properties says, the flags over it.
-        key_file: of the private key, where it is in one of its own.
-        silent_file: a file of properties that does not say whether to speak TLS, where nothing else does.
+        given: the settings from the properties, overridden by the flags.
+        key_file: the private key's file, if it is separate from the certificate.
+        silent_file: the properties file, if neither it nor a flag says whether to use TLS.
     """
 
     is_on: bool
@@ -36,7 +36,7 @@ class TlsOptions(NamedTuple):
 
 
 def from_arguments(options: argparse.Namespace) -> TlsOptions:
-    """What was asked for; naming a file asks for TLS, unless a file of properties says `false`. Raises ConfigError."""
+    """Merge flags and properties. Naming a store enables TLS, unless the properties disable it. Raises ConfigError."""
     given = (
         client_properties_.from_variables(os.environ)
         if options.properties is None
@@ -56,7 +56,7 @@ def from_arguments(options: argparse.Namespace) -> TlsOptions:
 
 
 def make_context(options: TlsOptions) -> ssl.SSLContext | None:
-    """None if no TLS was asked for. Raises ConfigError where a file does not fit."""
+    """Return the SSL context, or None if TLS is off. Raises ConfigError for an unusable file."""
     if not options.is_on:
         if options.silent_file is not None:
             print(
@@ -71,7 +71,7 @@ def make_context(options: TlsOptions) -> ssl.SSLContext | None:
         context.load_default_certs()
     else:
         load_trust(context, _key_file(given.trust_store, given.trust_password, "trustStore"))
-        # As in Java, whatever is trusted is trusted for itself, not only if it is a root.
+        # As in Java, any certificate in the trust store is a trust anchor, even if it is not a root.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     agree_on(context, given.versions or frozenset(TLS_VERSIONS.values()), given.ciphers or (), CLIENTS_NAMES)
     context.check_hostname = given.checks_host is not False
@@ -91,7 +91,7 @@ def _key_file(file: NamedFile, password: str | None, store: str) -> KeyFile:
     label = f"{file.named_by}={file.path}"
 
     def ask() -> str:
-        """The password: the one that was given, or what is typed at the terminal."""
+        """Return the configured password, or prompt for one at the terminal."""
         if password is not None:
             return password
         try:

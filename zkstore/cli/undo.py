@@ -1,4 +1,4 @@
-"""`zkstore undo`: take back a txn, or all that happened to a subtree; shown for review, or applied to a live server."""
+"""`zkstore undo`: reverts a txn or a subtree's changes. It shows the writes, or applies them to a live server."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ _EPILOG: Final = """\
 SOURCE holds the history: a data directory (its server may be running) or a backup made with --history.
 
 Without --apply, the command only shows the writes. With --apply, it first compares every znode with the server, and
-writes nothing if somebody has changed one since. The writes go in one transaction where a request has room for them,
-else in several. If the command is cut off, run it again to finish.
+writes nothing if somebody has changed one since. The writes go in one transaction if they fit in one request,
+and otherwise in several. If the command is interrupted, run it again to finish.
 
-Sequential names go on where they were. If an ACL in the subtree refuses the writes and you may change it, it gets an
-entry for you until the writes are made. Ephemeral znodes belong to their sessions and stay as they are.
+Sequential names continue where they were. If an ACL in the subtree refuses the writes and you may change it, it gets a
+temporary entry for you. Ephemeral znodes belong to their sessions and stay as they are.
 
 Exit code 0: shown, or done; 1: it failed, or somebody changed a znode meanwhile; 2: wrong usage.
 
@@ -44,29 +44,29 @@ examples:
   zkstore undo /var/lib/zkstore --subtree /app --since "1h ago" --to 127.0.0.1:2181 --apply
 """
 
-_CHANGED_ADVICE: Final = "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still be taken back"
+_CHANGED_ADVICE: Final = "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work"
 
 
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
     if (options.txn is None) == (options.since is None) or (options.since is None) != (options.subtree is None):
-        parser.error("say what to take back: --txn ZXID, or --subtree PATH with --since ZXID|TIME")
+        parser.error("say what to undo: --txn ZXID, or --subtree PATH with --since ZXID|TIME")
     if options.apply and options.to is None:
         parser.error("--apply needs a live server: --to HOST:PORT")
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
             if options.txn is not None:
-                taken_back = undo.of_txn(source, moments.demand_zxid(options.txn))
+                reverted = undo.of_txn(source, moments.demand_zxid(options.txn))
             else:
-                taken_back = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
+                reverted = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
             if source.damage:
                 raise source.damage[0]
-        plan = taken_back.plan
+        plan = reverted.plan
         warnings: list[str] = []
         if options.to is not None:
-            plan, warnings = trio.run(_against, options, plan)
-        _print(options, zxids.text(taken_back.back_to_zxid), plan, warnings)
+            plan, warnings = trio.run(_run_on_server, options, plan)
+        _print(options, zxids.text(reverted.back_to_zxid), plan, warnings)
         return 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
         complain("undo", error)
@@ -77,29 +77,29 @@ def main(arguments: list[str]) -> int:
         return 1
 
 
-async def _against(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:
-    """What is left to do at the server, done where that is wished; and the warnings of that."""
+async def _run_on_server(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:
+    """Update the plan from the live server, and execute it if --apply is given. Return it with any warnings."""
     call_trouble.warn_if_nothing_listens(options.to)
     async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
         by_path = {each.path: each for each in await executor.compared(client, plan.written, _CHANGED_ADVICE)}
         plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)
         planner.demand_childless(plan.changes)
-        await _demand_parents(client, plan.changes)
+        await _require_parents(client, plan.changes)
         if not options.apply:
             return plan, []
         progress = progress_to_stderr("zkstore undo")
         return plan, await executor.carry_out(client, plan, progress, advance_max=options.advance_max)
 
 
-async def _demand_parents(client: Client, changes: list[RecordChange]) -> None:
-    """Raises StorageError where a znode would come back below one that is gone and does not."""
+async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
+    """Raise StorageError if a znode would be recreated below a parent that is missing and not part of the plan."""
     created = {each.path: each for each in changes if each.now is None and each.then is not None}
     for parent in sorted({parent_of(path) for path in created} - created.keys()):
         if await client.exists(parent.decode()) is None:
             child = next(path for path in created if parent_of(path) == parent)
             raise StorageError(
-                f"{child.decode()} cannot come back, because {parent.decode()} is gone, too",
-                advice=f"Take that back first: `zkstore inspect SOURCE history {quote(parent.decode())}` tells when it"
+                f"{child.decode()} cannot be recreated, because {parent.decode()} is gone, too",
+                advice=f"Undo that first: `zkstore inspect SOURCE history {quote(parent.decode())}` tells when it"
                 " was deleted",
             )
 
@@ -121,11 +121,11 @@ def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list
 
 
 def _parser() -> Parser:
-    parser = Parser("undo", "Take back a txn, or all that happened to a subtree since some moment.", epilog=_EPILOG)
+    parser = Parser("undo", "Revert a txn, or all changes to a subtree since a zxid or time.", epilog=_EPILOG)
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a data directory, or a backup with its history")
-    parser.add_argument("--txn", metavar="ZXID", help="take back the txn with this zxid")
-    parser.add_argument("--subtree", metavar="PATH", help="take back the changes at and below PATH; needs --since")
-    parser.add_argument("--since", metavar="ZXID|TIME", help="the moment that the subtree goes back to")
+    parser.add_argument("--txn", metavar="ZXID", help="revert the txn with this zxid")
+    parser.add_argument("--subtree", metavar="PATH", help="revert the changes at and below PATH; needs --since")
+    parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time that the subtree goes back to")
     parser.add_argument("--to", metavar="HOST:PORT,...", help="the live server; without --apply it is only compared")
     parser.add_argument("--apply", action="store_true", help="make the writes at the server that --to names")
     add_advance_max(parser)

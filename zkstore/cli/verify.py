@@ -1,5 +1,4 @@
-"""`zkstore verify`: read everything in a data directory that no server is using, or in a backup, and say what is not as
-written."""
+"""`zkstore verify`: checks a backup or a stopped server's data directory for damage, and can repair it into a copy."""
 
 from __future__ import annotations
 
@@ -24,8 +23,8 @@ _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.
 Exit code 0: all is well; 1: damage was found, or SOURCE is in use or cannot be read.
 
---repair-to makes a new data directory with the newest tree that is provably right: a sound checkpoint or snapshot,
-plus the sound part of the log. The command reports what it leaves out. In an ensemble, repair only if no other server
+--repair-to makes a new data directory with the newest tree that is provably correct: an intact checkpoint or snapshot,
+plus the intact part of the log. The command reports what it leaves out. In an ensemble, repair only if no other server
 has the data, because the others send everything to a server that starts with an empty directory.
 Exit code 0: NEWDIR was made, with all or part of the data; 1: nothing could be saved.
 
@@ -48,7 +47,7 @@ def main(arguments: list[str]) -> int:
         )
     except StorageError as error:
         terminal.complain(f"zkstore verify: {error}")
-        # It is in use, or cannot be written.
+        # The directory is in use or read-only.
         if isinstance(error.__cause__, OSError) and os.access(options.directory, os.R_OK | os.X_OK):
             terminal.complain(
                 f"`zkstore inspect {quote(str(options.directory))} verify` checks it while its server runs"
@@ -57,7 +56,7 @@ def main(arguments: list[str]) -> int:
     terminal.say(_as_json(checked) if options.json else _as_text(checked), is_json=options.json)
     if checked.findings and not options.json:
         command = f"zkstore verify {quote(str(options.directory))} --repair-to NEWDIR"
-        terminal.say(f"to save what is right into a new directory: {command}")
+        terminal.say(f"to save the intact data into a new directory: {command}")
     return 1 if checked.findings else 0
 
 
@@ -70,9 +69,9 @@ def _repair(options: argparse.Namespace) -> int:
                 advice="Stop the server first, or take a copy of what it has with `zkstore backup`",
             )
         done = repair(source, options.repair_to, progress_to_stderr("zkstore verify", LANDING))
-        knows_promises = source.facts.epochs is not None
+        has_epochs = source.facts.epochs is not None
     terminal.say(_repaired_json(done) if options.json else _repaired_text(done, options), is_json=options.json)
-    if not knows_promises:
+    if not has_epochs:
         print(
             "note: this server's epochs, its promises to an ensemble, could not be read: do not start it beside"
             " other servers that have data",
@@ -159,7 +158,7 @@ def _parser() -> Parser:
     )
     parser.add_log_directory()
     parser.add_argument(
-        "--repair-to", type=Path, metavar="NEWDIR", help="save what is provably right into a new, empty directory"
+        "--repair-to", type=Path, metavar="NEWDIR", help="save the intact data into a new, empty directory"
     )
     parser.add_json()
     return parser

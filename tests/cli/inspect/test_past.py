@@ -99,7 +99,7 @@ def test_what_was_never_there_is_told_in_one_line(made: Made, command: str, argu
 def test_a_cursor_that_is_none_is_told(made: Made) -> None:
     code, _, errors = run([str(made.root), "history", "/app", "--after", "x"])
     assert code == 1
-    assert "is no cursor" in errors
+    assert "is not a cursor" in errors
 
 
 def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:

@@ -78,12 +78,12 @@ def test_wrong_usage_ends_with_2(made: Made, arguments: list[str], words: str) -
     ("arguments", "words"),
     [
         (["get", "/none"], "there is no znode /none at 0x20"),
-        (["get", "none"], "'none' is no path of a znode: a path begins with a slash"),
+        (["get", "none"], "'none' is not a znode path: a path begins with a slash"),
         (["ls", "--at", "0x1"], "cannot be seen any more: history reaches over 0x10"),
         (["ls", "--at", "0x900000000"], "history ends at 0x2"),
         (["ls", "--at", "1999-01-01"], "lies before history: history reaches over"),
         (["ls", "--at", "soon"], "is no moment. Write a zxid"),
-        (["log", "--session", "me"], "'me' is no session id"),
+        (["log", "--session", "me"], "'me' is not a session id"),
         (["grep", "("], "is no regular expression"),
     ],
 )
@@ -128,7 +128,7 @@ def test_an_argument_that_is_wrong_is_named_with_what_would_do(made: Made, argum
 
 def test_the_summary_tells_what_there_is(made: Made) -> None:
     text = "\n".join(lines(made))
-    for words in ("znodes", "sessions", "newest zxid", "can be seen from  0x0", "last stop", "in order", "history"):
+    for words in ("znodes", "sessions", "newest zxid", "can be seen from  0x0", "last stop", "clean, ", "history"):
         assert words in text
     assert re.search(r"history +.* s in [0-9.]+ KiB, [0-9.]+% of its budget of 1\.0 GiB", text)
     (value,) = values(made)
@@ -157,7 +157,7 @@ def test_a_members_summary_tells_what_is_known_to_be_committed(tmp_path: Path) -
     code, out, _ = run([str(tmp_path)])
     assert code == 0
     assert "committed" in out
-    assert "at least up to 0x100000002; the ensemble may yet give up what comes after" in out
+    assert "at least up to 0x100000002; the ensemble may still discard later txns" in out
 
 
 def test_one_znode_is_shown(made: Made, capfdbinary: pytest.CaptureFixture[bytes]) -> None:

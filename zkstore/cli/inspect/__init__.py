@@ -1,8 +1,7 @@
-"""`zkstore inspect`: what is in a data directory, a snapshot or a backup, without a server and without a change to it.
+"""`zkstore inspect`: shows the contents of a data directory, snapshot or backup, read-only and without a server.
 
-Belongs here: what is typed and what is printed. Reading the files belongs to `zkstore.inspection`.
-
-Read in this order: `program`, which finds the command; `screen`, how things look; then the commands.
+This package parses the arguments and formats the output; `zkstore.inspection` reads the files. Start with `program`,
+which dispatches to the modules of the commands.
 """
 
 from zkstore.cli.inspect.program import main

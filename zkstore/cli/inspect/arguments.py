@@ -1,4 +1,4 @@
-"""Arguments that several commands share, read and checked."""
+"""Parses and validates the arguments that several `inspect` commands share."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ PATH_HELP: Final = "the znode's path (default: /)"
 
 
 def path_of(text: str) -> bytes:
-    """A znode's path, with or without a slash at the end."""
+    """Parse a znode path, dropping any trailing slash."""
     path = text.encode("utf-8", "surrogateescape")
     if not path.startswith(b"/"):
-        raise StorageError(f"{text!r} is no path of a znode: a path begins with a slash")
+        raise StorageError(f"{text!r} is not a znode path: a path begins with a slash")
     return path.rstrip(b"/") or ROOT
 
 
 def cursor_of(options: argparse.Namespace) -> bytes | None:
-    """The cursor after which to go on; None for the beginning."""
+    """Return the paging cursor from `--after`, or None to start at the beginning."""
     return None if options.after is None else str(options.after).encode("utf-8", "surrogateescape")
 
 
 def view_of(source: Source, options: argparse.Namespace) -> View:
-    """The tree as of `--at`."""
+    """Return the tree at the zxid or time given by `--at`."""
     return source.view(None if options.at is None else source.resolve(options.at))
 
 
 def record_of(view: View, path: bytes) -> bytes:
-    """A znode that is there. Raises StorageError."""
+    """Return a znode's record. Raises StorageError if it does not exist."""
     record = view.get(path)
     if record is None:
         raise StorageError(f"there is no znode {text_of(path)} at {view.zxid:#x}")
@@ -42,5 +42,5 @@ def record_of(view: View, path: bytes) -> bytes:
 
 
 def reading(view: View, screen: Screen, path: bytes = ROOT) -> Counting:
-    """Tells how many znodes were read."""
+    """Return a progress callback that counts the znodes read."""
     return screen.progress("znodes", view.znodes_expected if path == ROOT else None)

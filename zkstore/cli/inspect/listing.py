@@ -1,4 +1,4 @@
-"""`ls` and `tree`: the children of a znode, and all that lies below it, printed while it is read."""
+"""`inspect ls` and `inspect tree`: print a znode's children or its whole subtree, streaming the output."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from zkstore.inspection.view import View
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
 
-_ROWS: int = 500
+_ROWS_PER_BATCH: int = 500
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -30,7 +30,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print one znode a line."""
+    """Print one line per znode."""
     return (_tree if name == "tree" else _ls)(source, options, screen)
 
 
@@ -51,19 +51,19 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if screen.is_json:
             screen.value({"name": path_text(child), "path": path_text(join(path, child)), **stat._asdict()})
             continue
-        text = screen.colour(path_text(child), *_look(stat.num_children, stat.ephemeral_owner))
+        text = screen.colour(path_text(child), *_style(stat.num_children, stat.ephemeral_owner))
         if options.long and stat.data_length:
             text += "  " + screen.colour(preview(records_.data_of(record), 40), "dim")
         children = str(stat.num_children) if stat.num_children else "-"
         rows.append((time_text(stat.mtime_ms)[:19], children, str(stat.data_length), text))
-        if len(rows) == _ROWS:
+        if len(rows) == _ROWS_PER_BATCH:
             _print(rows, screen, is_long=options.long)
             rows = []
     _print(rows, screen, is_long=options.long)
     return 0
 
 
-def _look(children: int, owner: int) -> tuple[str, ...]:
+def _style(children: int, owner: int) -> tuple[str, ...]:
     if owner:
         return ("yellow",)
     return ("bold", "blue") if children else ()
@@ -96,7 +96,7 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
             screen.value({"path": path_text(each_path), **stat._asdict(), **data_value(records_.data_of(record))})
             continue
         name = path_text(each_path if each_path == path else each_path.rpartition(b"/")[2])
-        text = screen.colour(lines, "dim") + screen.colour(name, *_look(stat.num_children, stat.ephemeral_owner))
+        text = screen.colour(lines, "dim") + screen.colour(name, *_style(stat.num_children, stat.ephemeral_owner))
         if options.data and stat.data_length:
             text += "  " + screen.colour(preview(records_.data_of(record), 50), "dim")
         if options.depth is not None and stat.num_children and _level(each_path, path) >= options.depth:
@@ -112,7 +112,7 @@ def _level(descendant: bytes, path: bytes) -> int:
 def _branches(
     view: View, path: bytes, record: bytes, depth: int | None, after: bytes | None
 ) -> Iterator[tuple[bytes, bytes, str]]:
-    """Each znode with the lines in front of it, depth first; those after `after`."""
+    """Yield (path, record, line-drawing prefix) for each znode, depth first, resuming after the path `after`."""
     if after is None or not (after + b"/").startswith(join(path, b"")):
         yield path, record, ""
         after = None
@@ -138,12 +138,12 @@ def _branches(
 
 
 def _name_after(path: bytes, after: bytes | None) -> bytes | None:
-    """The child of `path` on the way to `after`, so that those before it are not looked at."""
+    """Return the name of the child of `path` that leads to `after`, so that earlier children can be skipped."""
     return None if after is None else after[len(join(path, b"")) :].partition(b"/")[0] or None
 
 
 def _with_last(view: View, path: bytes, first: bytes | None) -> Iterator[tuple[bytes, bytes, bool]]:
-    """The children from `first` on, and whether each is the last one."""
+    """Yield (name, record, is_last) for each child, starting with `first`."""
     before: tuple[bytes, bytes] | None = None
     if first is not None and (record := view.get(join(path, first))) is not None:
         before = first, record

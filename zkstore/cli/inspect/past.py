@@ -1,4 +1,4 @@
-"""`history` and `blame`: what happened to one znode, and who did it."""
+"""`inspect history` and `inspect blame`: show how one znode changed, and who changed it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """All versions, or the last of each aspect."""
+    """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
     path = path_of(options.znode)
     up_to_zxid = source.facts.end.zxid if options.at is None else source.resolve(options.at)
     if name == "blame":
@@ -57,25 +57,25 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Namespace, screen: Screen) -> int:
     after = _cursor(options.after)
-    limit, count, place, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
+    limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
     is_any = False
     origins = source.origins(up_to_zxid=znode_versions.begin_of(source))
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
         is_any = True
-        place = (version.zxid, place[1] + 1 if version.zxid == place[0] else 0)
-        if after is not None and place <= after:
+        position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
+        if after is not None and position <= after:
             continue
         if count == limit:
             more(options, f"{zxids.text(last[0])}.{last[1]}", screen)
             return 0
-        count, last = count + 1, place
+        count, last = count + 1, position
         origin = origins.at(version.session_id, version.zxid)
         if screen.is_json:
             screen.value({**_value(version), "origin": origin_value(origin)})
         else:
             _print(version, origin, screen)
     if not is_any:
-        raise _never(source, path, up_to_zxid)
+        raise _never_existed_error(source, path, up_to_zxid)
     for note in source.facts.forgotten if not screen.is_json else ():
         if Wanted(note.path.encode(), note.with_subtree).covers(path):
             screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
@@ -85,7 +85,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
 def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
     by_aspect = blame(znode_versions.versions(source, path, up_to_zxid, has_children=True))
     if not by_aspect:
-        raise _never(source, path, up_to_zxid)
+        raise _never_existed_error(source, path, up_to_zxid)
     session_ids = {version.session_id for version in by_aspect.values()}
     origins = OriginNotes(session_ids)
     lives = znode_versions.lives(source, session_ids, origins)
@@ -115,11 +115,13 @@ def _cursor(text: str | None) -> tuple[int, int] | None:
     try:
         return long_of(zxid), int(number or "0")
     except ValueError as error:
-        raise StorageError(f"{text!r} is no cursor; take the one that the last line named") from error
+        raise StorageError(
+            f"{text!r} is not a cursor; use the one from the last line of the previous output"
+        ) from error
 
 
-def _never(source: Source, path: bytes, up_to_zxid: int) -> StorageError:
-    """What is said of a znode that was never there: how far down its path there is something."""
+def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> StorageError:
+    """Return the error for a znode that never existed. It names the nearest ancestor that exists."""
     view = source.view(up_to_zxid)
     parent = path
     while parent != b"/" and view.get(parent) is None:
@@ -134,8 +136,8 @@ def _never(source: Source, path: bytes, up_to_zxid: int) -> StorageError:
 
 
 def _print(version: Version, origin: Origin | None, screen: Screen) -> None:
-    look = {What.CREATED: "green", What.DELETED: "red"}.get(version.what, "cyan")
-    what = screen.colour(f"{version.what.value:<13}", look)
+    style = {What.CREATED: "green", What.DELETED: "red"}.get(version.what, "cyan")
+    what = screen.colour(f"{version.what.value:<13}", style)
     words = [zxids.text(version.zxid), _time(version.time_ms), what, _who(version, origin)]
     if version.child:
         words.append(path_text(version.child))
@@ -156,7 +158,7 @@ def _print(version: Version, origin: Origin | None, screen: Screen) -> None:
 
 
 def _detail(version: Version) -> Iterator[str]:
-    """The data or ACL of a version, or how it differs from the one before."""
+    """Yield lines that show a version's data or ACL, or its difference from the previous version."""
     if version.what in (What.CREATED, What.FOUND):
         if version.data:
             yield f"+ {preview(version.data)}"
@@ -170,7 +172,7 @@ def _detail(version: Version) -> Iterator[str]:
 
 
 def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
-    """Lines that show it: a short unified diff of text of several lines, else old and new."""
+    """Yield a short unified diff for multi-line text, and otherwise the old and the new value."""
     if was == now:
         yield "  the same data again"
     elif was and now and b"\n" in was + now and len(was) + len(now) < _DIFF_BYTES_MAX and is_text(was) and is_text(now):
@@ -189,12 +191,12 @@ def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
 
 
 def acl_text(acl: tuple[Acl, ...]) -> str:
-    """An ACL on one line."""
+    """Format an ACL on one line."""
     return on_a_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
-    """An ACL for programs."""
+    """Convert an ACL to a JSON value."""
     return [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry.perms)} for entry in acl]
 
 
@@ -215,18 +217,18 @@ def _who(version: Version, origin: Origin | None) -> str:
 
 
 def _servers(source: Source, zxid: int) -> dict[int, int]:
-    """The members' ids by their last byte, which is all that a session's id says of the server that gave it out."""
+    """Map each member's low id byte to its full id. A session id contains only that byte of its server's id."""
     record = source.view(zxid).get(CONFIG)
     try:
         members = parse((record and data_of(record)) or b"").members
-    except ConfigError:  # a server alone has none
+    except ConfigError:  # A standalone server has no members.
         return {}
     return {member.server_id & 0xFF: member.server_id for member in members}
 
 
 def _life_text(life: SessionLife, servers: Mapping[int, int]) -> str:
     last_byte = life.session_id >> 56 & 0xFF
-    server = servers.get(last_byte, last_byte)  # 0 for one alone
+    server = servers.get(last_byte, last_byte)  # 0 for a standalone server
     words = [f"session {hex_text(life.session_id)}{f' of server {server}' if server else ''}:"]
     words.append(
         f"opened at {zxids.text(life.opened_zxid)}, {_time(life.opened_ms)};"
@@ -238,7 +240,7 @@ def _life_text(life: SessionLife, servers: Mapping[int, int]) -> str:
         if life.opened_ms is not None and life.closed_ms is not None:
             words.append(f"it lived for {duration_text(life.closed_ms - life.opened_ms)};")
     else:
-        words.append("it lives;" if life.is_alive else "its end is not in the log;")
+        words.append("it is still open;" if life.is_alive else "its end is not in the log;")
     words.append("timeout not known" if life.timeout_ms is None else f"timeout {life.timeout_ms / 1000:g} s")
     return " ".join(words)
 

@@ -1,4 +1,4 @@
-"""Finds the directory and the command among the arguments, opens the one and runs the other."""
+"""The entry point of `zkstore inspect`: opens the source and runs the requested command on it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from zkstore.inspection.source import Source, open_source
 COMMANDS: Final = {
     "summary": ("zkstore.cli.inspect.summary", "a summary of the data and its history (the default)"),
     "ls": ("zkstore.cli.inspect.listing", "the children of a znode"),
-    "tree": ("zkstore.cli.inspect.listing", "a znode and what lies below it, drawn with lines"),
+    "tree": ("zkstore.cli.inspect.listing", "a znode and its subtree, drawn with lines"),
     "get": ("zkstore.cli.inspect.znode", "a znode's data"),
     "stat": ("zkstore.cli.inspect.znode", "a znode's Stat"),
     "acl": ("zkstore.cli.inspect.znode", "the ACL of a znode"),
@@ -36,18 +36,19 @@ COMMANDS: Final = {
     "verify": ("zkstore.cli.inspect.verification", "check everything"),
     "web": ("zkstore.cli.inspect.web", "browse everything on a web page (also --web)"),
 }
-"""Command to its module, which has `add_arguments(parser, name)` and `run(name, source, options, screen)`, and what
-it does. Modules are loaded when they are called for."""
+"""Each command's module and summary. The module is imported on demand, and defines `add_arguments(parser, name)` and
+`run(name, source, options, screen)`.
+"""
 
-_VALUED: Final = frozenset({"--at", "--log-directory", "--limit", "--after", "--port"})
-"""Options of all commands that have a value and may stand before the command."""
+_VALUE_OPTIONS: Final = frozenset({"--at", "--log-directory", "--limit", "--after", "--port"})
+"""Shared options that take a value and may precede the command."""
 
-_MOMENTS: Final = frozenset({"--at", "--from", "--to"})
+_TIME_OPTIONS: Final = frozenset({"--at", "--from", "--to"})
 
 _WEB: Final = "--web"
-"""The command `web`, as a flag."""
+"""An alias for the command `web`."""
 
-_TOLD_MAX: Final = 20
+_DAMAGE_LINES_MAX: Final = 20
 
 _HELP: Final = """\
 usage: zkstore inspect PATH [COMMAND] [ARGUMENTS] [--at ZXID|TIME] [--json]
@@ -62,7 +63,8 @@ running on it.
   --limit N, --after C   show at most N entries (0 for all); continue after the cursor C from the previous output
   --log-directory DIR    the directory of the txn log, if it is separate (dataLogDir)
 
-`zkstore inspect PATH COMMAND --help` tells more. Exit code 0: fine; 1: the answer is no, or damage was found; 2: usage.
+`zkstore inspect PATH COMMAND --help` explains a command.
+Exit code 0: success; 1: nothing was found, or there is damage; 2: wrong usage.
 
 examples:
   zkstore inspect data
@@ -98,37 +100,38 @@ def main(arguments: Sequence[str]) -> int:
             options.asked_ms = moments.now_ms()
             code: int = module.run(command, source, options, screen)
             screen.finish()
-            return _tell_damage(command, source, screen) or code
+            return _report_damage(command, source, screen) or code
     except StorageError as error:
         screen.finish()
         terminal.complain(f"zkstore inspect: {error}")
         return 1
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # else the interpreter stumbles over it at exit
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Otherwise the flush at exit fails again.
         return 0
     except KeyboardInterrupt:
         return 130
 
 
 def more(options: argparse.Namespace, cursor: str, screen: Screen) -> None:
-    """Tell how to go on after a cursor: the last line."""
+    """Print the last line of a page of output, which says how to continue after `cursor`."""
     if screen.is_json:
         screen.value({"after": cursor})
         return
-    words = _with_lasting_moments(_without_paging(sys.argv[1:]), options.asked_ms)
-    after = [f"--after={cursor}"] if cursor.startswith("-") else ["--after", cursor]  # else it is taken for an option
+    words = _with_absolute_times(_without_paging(sys.argv[1:]), options.asked_ms)
+    # Without the equals sign, argparse would take such a cursor for an option.
+    after = [f"--after={cursor}"] if cursor.startswith("-") else ["--after", cursor]
     text = shlex.join(["zkstore", *words, "--limit", str(options.limit or 1000), *after])
     screen.line(screen.colour(f"more: {text}", "dim"))
 
 
-def _tell_damage(command: str, source: Source, screen: Screen) -> int:
-    """What is missing or could not be read, each once; 1 if there was any."""
-    troubles = [] if command in ("summary", "verify") else source.facts.troubles  # these two show them themselves
+def _report_damage(command: str, source: Source, screen: Screen) -> int:
+    """Report everything that is missing or unreadable, without duplicates. Return 1 if there was any damage."""
+    troubles = [] if command in ("summary", "verify") else source.facts.troubles  # These two print it themselves.
     messages = list(dict.fromkeys([*troubles, *map(str, source.damage)]))
-    for message in messages[:_TOLD_MAX]:
+    for message in messages[:_DAMAGE_LINES_MAX]:
         screen.note(f"zkstore inspect: damage: {message}")
-    if len(messages) > _TOLD_MAX:
-        screen.note(f"zkstore inspect: damage: and {len(messages) - _TOLD_MAX} more; `verify` lists all")
+    if len(messages) > _DAMAGE_LINES_MAX:
+        screen.note(f"zkstore inspect: damage: and {len(messages) - _DAMAGE_LINES_MAX} more; `verify` lists all")
     return 1 if messages else 0
 
 
@@ -145,14 +148,14 @@ def _without_paging(words: Sequence[str]) -> list[str]:
     return kept
 
 
-def _with_lasting_moments(words: Sequence[str], asked_ms: int) -> list[str]:
-    """The next page is to be of the same tree, whenever it is asked for."""
+def _with_absolute_times(words: Sequence[str], asked_ms: int) -> list[str]:
+    """Replace relative times with absolute ones, so that the next page shows the same tree whenever it is requested."""
     kept: list[str] = []
     for word in words:
         name, equals, value = word.partition("=")
-        if kept and kept[-1] in _MOMENTS:
+        if kept and kept[-1] in _TIME_OPTIONS:
             kept.append(moments.lasting(word, asked_ms))
-        elif equals and name in _MOMENTS:
+        elif equals and name in _TIME_OPTIONS:
             kept.append(f"{name}={moments.lasting(value, asked_ms)}")
         else:
             kept.append(word)
@@ -160,13 +163,13 @@ def _with_lasting_moments(words: Sequence[str], asked_ms: int) -> list[str]:
 
 
 def _positions(arguments: Sequence[str]) -> tuple[int | None, int | None]:
-    """Where the directory and the command stand; None for what is not there."""
+    """Return the indexes of the path and of the command in `arguments`, with None for a missing one."""
     positions: list[int] = []
     is_value = False
     for number, word in enumerate(arguments):
         if is_value:
             is_value = False
-        elif word in _VALUED:
+        elif word in _VALUE_OPTIONS:
             is_value = True
         elif not word.startswith("-"):
             positions.append(number)

@@ -1,4 +1,4 @@
-"""How things look: colours where a terminal shows them, columns, bars, sizes, and data that may be anything."""
+"""Output formatting: colours, tables, bars, sizes, times, and previews of arbitrary data."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ _COLOUR: Final = re.compile("\x1b\\[[0-9;]*m")
 
 
 class Screen:
-    """Where a command prints.
+    """A command's output and error streams.
 
     Attributes:
-        is_json: lines for programs are wanted.
+        is_json: the user asked for JSON.
         is_terminal: the output goes to a terminal.
-        width: columns, or the usual number of them.
+        width: the terminal's width in columns, or a default.
     """
 
     def __init__(self, *, is_json: bool = False, out: IO[str] | None = None, errors: IO[str] | None = None) -> None:
@@ -47,40 +47,40 @@ class Screen:
         self.width = shutil.get_terminal_size((_WIDTH, 24)).columns if self.is_terminal else _WIDTH
 
     def line(self, text: str = "") -> None:
-        """One line of the answer, or several; the only escape sequences in it are those of `colour`."""
+        """Print one or more lines. On a terminal, control sequences other than colours are escaped."""
         terminal.clear_status()
         self._out.write((escaping.in_lines(text, has_colours=True) if self.is_terminal else text) + "\n")
 
     def raw(self, data: bytes) -> None:
-        """Bytes of the answer, as they are."""
+        """Write bytes to the output unchanged."""
         self._out.flush()
         with open(self._out.fileno(), "wb", closefd=False) as out:
             out.write(data)
 
     def value(self, value: Any) -> None:
-        """Print one object of the answer as JSON."""
+        """Print a value as one line of JSON."""
         text = terminal.json_text(value, self._out)
         self.line(escaping.in_json(text) if self.is_terminal else text)
 
     def note(self, text: str) -> None:
-        """Print a remark that is not part of the answer."""
+        """Print a remark on stderr."""
         terminal.clear_status()
         self._out.flush()
         print(escaping.in_lines(text) if self._errors.isatty() else text, file=self._errors, flush=True)
 
     def colour(self, text: str, *names: str) -> str:
-        """The text in these colours, where they can be seen."""
+        """Return the text in the named colours, or unchanged if colours are off."""
         if not self._has_colours or not text or not names:
             return text
         return f"\x1b[{';'.join(_CODES[name] for name in names)}m{text}\x1b[0m"
 
     def meter(self) -> ProgressMeter:
-        """Tells on stderr how far long work has come."""
-        patience_s = _PROGRESS_AFTER_S if self._errors.isatty() else _LOGGED_PROGRESS_AFTER_S
-        return ProgressMeter("zkstore inspect", {}, self._errors, patience_s)
+        """Return a progress meter that writes to stderr."""
+        delay_s = _PROGRESS_AFTER_S if self._errors.isatty() else _LOGGED_PROGRESS_AFTER_S
+        return ProgressMeter("zkstore inspect", {}, self._errors, delay_s)
 
     def progress(self, what: str, total: int | None = None) -> Callable[[int], None]:
-        """The same for work that counts: it takes how many more are done."""
+        """Return a progress callback, which takes the number of items read since its last call."""
         meter, done = self.meter(), 0
 
         def count(more: int) -> None:
@@ -90,11 +90,11 @@ class Screen:
 
         return count
 
-    def limit(self, asked: int | None) -> int | None:
-        """How many entries to show at most; None for all. Without a wish, what a person may want to scroll through."""
-        if asked is None:
+    def limit(self, requested: int | None) -> int | None:
+        """Return how many entries to show, or None for all. Only text on a terminal is limited by default."""
+        if requested is None:
             return _SHOWN_LIMIT if self.is_terminal and not self.is_json else None
-        return asked or None
+        return requested or None
 
     def finish(self) -> None:
         """Hide the progress and flush the output."""
@@ -103,7 +103,7 @@ class Screen:
 
 
 def size_text(count: float) -> str:
-    """Bytes for people."""
+    """Format a number of bytes with a binary unit."""
     unit = 0
     while count >= 1024 and unit < len(_UNITS) - 1:
         count, unit = count / 1024, unit + 1
@@ -111,7 +111,7 @@ def size_text(count: float) -> str:
 
 
 def time_text(time_ms: int) -> str:
-    """A time in this machine's zone, to the millisecond."""
+    """Format a timestamp in the local time zone, with milliseconds."""
     try:
         return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", "milliseconds")
     except (ValueError, OverflowError, OSError):
@@ -119,7 +119,7 @@ def time_text(time_ms: int) -> str:
 
 
 def duration_text(duration_ms: float) -> str:
-    """A span of time for people."""
+    """Format a duration in seconds, minutes, hours or days."""
     for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("s", 1_000)):
         if duration_ms >= 2 * unit_ms or unit == "s":
             return f"{duration_ms / unit_ms:.1f} {unit}"
@@ -127,13 +127,13 @@ def duration_text(duration_ms: float) -> str:
 
 
 def path_text(path: bytes) -> str:
-    """A path as text; a damaged one may hold anything."""
+    """Return a path as printable text. A corrupt path may contain any bytes."""
     text = text_of(path)
     return text if text.isprintable() else escaping.without_controls(text)
 
 
 def preview(data: bytes | None, width: int = 60) -> str:
-    """Data on one line: text where it is text, else hex; where it is long, its beginning and its length."""
+    """Format data on one line, as text if possible and otherwise as hex. Long data is cut and shows its length."""
     if data is None:
         return "null"
     if not data:
@@ -147,7 +147,7 @@ def preview(data: bytes | None, width: int = 60) -> str:
 
 
 def _whole_characters(begin: bytes) -> bytes:
-    """The beginning of data without the character that the cut went through; all of it where it is no text."""
+    """Drop an incomplete UTF-8 character from the end of truncated data. Binary data is returned unchanged."""
     try:
         return getincrementaldecoder("utf-8")().decode(begin).encode()
     except UnicodeDecodeError:
@@ -155,7 +155,7 @@ def _whole_characters(begin: bytes) -> bytes:
 
 
 def hex_lines(data: bytes) -> Iterable[str]:
-    """Sixteen bytes a line, with the printable characters beside them."""
+    """Yield a hex dump with sixteen bytes per line."""
     for offset in range(0, len(data), 16):
         row = data[offset : offset + 16]
         shown = "".join(chr(byte) if 31 < byte < 127 else "." for byte in row)
@@ -163,7 +163,7 @@ def hex_lines(data: bytes) -> Iterable[str]:
 
 
 def data_value(data: bytes | None) -> dict[str, Any]:
-    """Data for programs: text where it is UTF-8, else hex."""
+    """Convert data to a JSON object: `data` if it is UTF-8, otherwise `data_hex`."""
     if data is None:
         return {"data": None}
     try:
@@ -173,22 +173,22 @@ def data_value(data: bytes | None) -> dict[str, Any]:
 
 
 def bar(part: float, width: int) -> str:
-    """A bar of blocks for a part of 1."""
+    """Draw a horizontal bar for a fraction between 0 and 1."""
     eighths = round(max(0.0, min(part, 1.0)) * width * 8)
     full, rest = divmod(eighths, 8)
     return ("█" * full + (_EIGHTHS[rest] if rest else "")).ljust(width)
 
 
 def table(rows: Sequence[Sequence[str]], right: Iterable[int] = ()) -> list[str]:
-    """Rows with their columns under each other; those in `right` end under each other. Colours take no room."""
+    """Align rows in columns, right-aligning those listed in `right`. Colour codes do not count as width."""
     widths = [max(map(_width, column)) for column in zip(*rows, strict=True)]
     at_right = frozenset(right)
     lines = []
     for row in rows:
         cells = []
         for number, (cell, width) in enumerate(zip(row, widths, strict=True)):
-            room = " " * (width - _width(cell))
-            cells.append(room + cell if number in at_right else cell + room)
+            padding = " " * (width - _width(cell))
+            cells.append(padding + cell if number in at_right else cell + padding)
         lines.append("  ".join(cells).rstrip())
     return lines
 
@@ -197,11 +197,11 @@ def _width(text: str) -> int:
     return len(_COLOUR.sub("", text)) if "\x1b" in text else len(text)
 
 
-# --- where a client was, and which identities it had proved -------------------------------------------
+# --- a client's address and authenticated identities --------------------------------------------------
 
 
 def origin_text(origin: Origin | None) -> str:
-    """As `from 10.0.0.7:41234 as sasl:bob`, also where that is not known."""
+    """Format an origin, as in `from 10.0.0.7:41234 as sasl:bob`."""
     if origin is None:
         return "from an unknown address"
     where = f"from {origin.address or 'an unknown address'}"
@@ -210,7 +210,7 @@ def origin_text(origin: Origin | None) -> str:
 
 
 def origin_value(origin: Origin | None) -> dict[str, Any] | None:
-    """The same as a JSON value; None where it is not known."""
+    """Convert an origin to a JSON value, or None if it is unknown."""
     if origin is None:
         return None
     return {

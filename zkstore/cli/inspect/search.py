@@ -1,10 +1,10 @@
-"""`find` and `grep`: znodes by their paths, and by their data."""
+"""`inspect find` and `inspect grep`: search for znodes by path or by data."""
 
 from __future__ import annotations
 
 import argparse
 
-from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, reading, record_of, view_of
+from zkstore.cli.inspect.arguments import cursor_of, path_of, reading, record_of, view_of
 from zkstore.cli.inspect.program import more
 from zkstore.cli.inspect.screen import Screen, data_value, path_text, preview
 from zkstore.inspection import searching
@@ -24,13 +24,13 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     else:
         parser.add_argument("pattern", metavar="PATTERN", help="a regular expression, matched within the data")
         parser.add_argument("-F", "--fixed", action="store_true", help="the pattern is plain text")
-    parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help=f"look below this one: {PATH_HELP}")
+    parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help="the subtree to search (default: /)")
     parser.add_argument("-i", "--ignore-case", action="store_true", help="ignore upper and lower case")
     parser.add_argument("-c", "--count", action="store_true", help="print only the number of matches")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """One znode a line; 1 if there is none."""
+    """Print one line per matching znode. Return 1 if there is no match."""
     below = path_of(options.znode)
     view = view_of(source, options)
     record_of(view, below)

@@ -1,4 +1,4 @@
-"""`sessions`: who was connected, and what they own."""
+"""`inspect sessions`: lists the sessions and their ephemeral znodes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """One session a line."""
+    """Print one line per session."""
     view = view_of(source, options)
     owned: dict[int, list[bytes]] = {}
     progress = reading(view, screen)
@@ -65,4 +65,4 @@ def _signed(text: str) -> int:
     try:
         return long_of(text)
     except ValueError as error:
-        raise StorageError(f"{text!r} is no session id; write it as 0x100000000000001") from error
+        raise StorageError(f"{text!r} is not a session id; write it as 0x100000000000001") from error

@@ -1,4 +1,4 @@
-"""`du` and `top`: where the bytes are, and which znodes have most of something."""
+"""`inspect du` and `inspect top`: show the sizes of subtrees, and rank znodes."""
 
 from __future__ import annotations
 

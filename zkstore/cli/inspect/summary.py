@@ -1,4 +1,4 @@
-"""`summary`: what there is, at a glance."""
+"""`inspect summary`: an overview of the tree, its history and its files."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from zkstore.storage.facts import ForgottenNote
 from zkstore.storage.image import Counts
 
 _PACE_SPAN_MS: Final = 60_000
-_TXNS_QUICK: Final = 20_000
-"""Txns after the checkpoint that a summary follows; more would take too long."""
+_REPLAY_TXNS_MAX: Final = 20_000
+"""The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -43,14 +43,14 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
-    """The newest tree; the checkpoint's where many txns came after it."""
+    """Return the newest tree, or that of the newest checkpoint or snapshot if too many txns follow it."""
     facts = source.facts
     if options.at is not None or options.full:
         return view_of(source, options)
     known = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
     newest = max(known, key=lambda image: image.zxid, default=None)
     try:
-        if newest is not None and _txns_after(facts, newest) > _TXNS_QUICK:
+        if newest is not None and _txns_after(facts, newest) > _REPLAY_TXNS_MAX:
             return source.view(newest.zxid)
         return source.view()
     except StorageError as error:
@@ -59,7 +59,7 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
 
 
 def _txns_after(facts: SourceFacts, image: ImageFacts) -> int:
-    """Txns in the log after an image, at least."""
+    """Return a lower bound on the number of txns in the log after a checkpoint or snapshot."""
     if zxids.epoch_of(facts.end.zxid) == zxids.epoch_of(image.zxid):
         return facts.end.zxid - image.zxid
     return zxids.counter_of(facts.end.zxid)
@@ -88,7 +88,7 @@ def _tree_rows(facts: SourceFacts, view: View, counts: Counts | None) -> list[tu
         rows.append(("paths and data", size_text(counts.data_bytes) + exact))
         rows.append(("ephemerals", f"{counts.ephemerals:,}"))
     else:
-        rows.append(("paths and data", "not noted in this checkpoint; --full counts it, and the ephemerals"))
+        rows.append(("paths and data", "not recorded in this checkpoint; --full counts it, and the ephemerals"))
     rows.append(("sessions", f"{len(view.sessions):,}"))
     as_of = "" if view.zxid == facts.end.zxid else f" (all of this as of {zxids.text(view.zxid)}; --full is exact)"
     rows.append(("digest", f"{view.digest:016x}{as_of}"))
@@ -96,7 +96,7 @@ def _tree_rows(facts: SourceFacts, view: View, counts: Counts | None) -> list[tu
 
 
 def _znodes(facts: SourceFacts, view: View) -> int | None:
-    """Znodes, where the image tells no more than LMDB counts, and nothing lies over it."""
+    """Return the number of znodes without a scan: LMDB's count for the base tree, plus the change since."""
     if facts.checkpoint is None and not facts.snapshots:
         return None
     for image in (facts.checkpoint, *facts.snapshots):
@@ -111,7 +111,7 @@ def _history_rows(facts: SourceFacts) -> list[tuple[str, str]]:
     rows.append(("newest zxid", f"{zxids.text(facts.end.zxid)}{last}"))
     if not facts.is_committed:
         known = zxids.text(facts.committed_zxid)
-        rows.append(("committed", f"at least up to {known}; the ensemble may yet give up what comes after"))
+        rows.append(("committed", f"at least up to {known}; the ensemble may still discard later txns"))
     first = "" if facts.first_time_ms is None else f"  {time_text(facts.first_time_ms)}"
     for reach in facts.reach:
         at = zxids.text(reach.first_zxid)
@@ -140,13 +140,13 @@ def _history_rows(facts: SourceFacts) -> list[tuple[str, str]]:
 
 
 def forgotten_text(note: ForgottenNote) -> str:
-    """What was taken out of the history, by whom and when."""
+    """Describe a use of `zkstore forget`: what was erased, by whom and when."""
     what = path_text(note.path.encode()) + (" and all below it" if note.with_subtree else "")
     return f"{counted(note.versions, 'earlier version')} of {what}, by {note.who}, {time_text(note.time_ms)}"
 
 
 def _history_text(facts: SourceFacts) -> str:
-    """What history costs, and how much of it the budget would hold."""
+    """Describe the history's size and time span, and how long a span its budget would hold."""
     text = size_text(facts.history_bytes)
     span_ms = _span_ms(facts)
     if span_ms is not None:
@@ -166,7 +166,7 @@ def _span_ms(facts: SourceFacts) -> int | None:
 
 
 def _span_at_this_pace_ms(facts: SourceFacts) -> int | None:
-    """How far history will reach back once it fills its budget; None where there is too little to tell."""
+    """Estimate how far back history will reach when it fills its budget, or return None if it is too short to tell."""
     span_ms = _span_ms(facts)
     if facts.history_bytes_max is None or span_ms is None or span_ms < _PACE_SPAN_MS:
         return None
@@ -179,10 +179,10 @@ def _image_text(image: ImageFacts) -> str:
 
 def _stop_text(facts: SourceFacts) -> str:
     if facts.holder:
-        return f"none: it runs, in use by {facts.holder}"
+        return f"none: it is running, in use by {facts.holder}"
     if facts.clean is None:
-        return "not in order: the server crashed or was killed, or the directory was copied from a running one"
-    return f"in order, {time_text(facts.clean.time_ms)}, at {zxids.text(facts.clean.zxid)}"
+        return "unclean: the server crashed or was killed, or the directory was copied from a running one"
+    return f"clean, {time_text(facts.clean.time_ms)}, at {zxids.text(facts.clean.zxid)}"
 
 
 def _disk_text(facts: SourceFacts) -> str:

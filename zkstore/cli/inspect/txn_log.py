@@ -1,4 +1,4 @@
-"""`log`: the txns, decoded."""
+"""`inspect log`: prints the decoded txns."""
 
 from __future__ import annotations
 
@@ -20,14 +20,16 @@ from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--from", dest="since", metavar="ZXID|TIME", help="from here on")
-    parser.add_argument("--to", dest="until", metavar="ZXID|TIME", help="up to here, included (as --at)")
+    parser.add_argument("--from", dest="since", metavar="ZXID|TIME", help="start at this zxid or time")
+    parser.add_argument(
+        "--to", dest="until", metavar="ZXID|TIME", help="end at this zxid or time, inclusive (like --at)"
+    )
     parser.add_argument("--path", metavar="ZNODE", help="show only txns that change this znode or its subtree")
     parser.add_argument("--session", metavar="ID", help="show only txns of this session")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """One txn a line, oldest first."""
+    """Print one line per txn, oldest first."""
     after_zxid = 0 if options.since is None else _before(source, options.since)
     if options.after is not None:
         after_zxid = max(after_zxid, moments.demand_zxid(options.after))
@@ -61,7 +63,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def _before(source: Source, text: str) -> int:
-    """The zxid before the first txn to be shown."""
+    """Return the zxid that precedes the first txn selected by `--from`."""
     zxid = moments.zxid_of(text)
     if zxid is not None:
         return zxid - 1
@@ -73,12 +75,12 @@ def _session(text: str) -> int:
     try:
         number = int(text, 16 if text[:2].lower() == "0x" or not text.lstrip("-").isdecimal() else 10)
     except ValueError as error:
-        raise StorageError(f"{text!r} is no session id; write it as 0x100000000000001") from error
+        raise StorageError(f"{text!r} is not a session id; write it as 0x100000000000001") from error
     return signed64(number)
 
 
 class _Lines:
-    """Txns as lines. Most share their second and their session with the one before."""
+    """Formats txns as lines. It caches the time and session columns, which usually repeat from txn to txn."""
 
     def __init__(self, screen: Screen) -> None:
         self._names = {kind: screen.colour(f"{name:<13}", "cyan") for kind, name in txn_listing.NAMES.items()}
@@ -90,14 +92,14 @@ class _Lines:
         self._from = ""
 
     def text(self, zxid: int, txn: Txn, origin: Origin | None) -> str:
-        """One txn as a line."""
+        """Format one txn."""
         second, rest = divmod(txn.time_ms, 1000)
         if second != self._second:
             self._second, self._time = second, _time_text(second)
         if txn.session_id != self._session_id or origin is not self._origin:
             self._session_id, self._session = txn.session_id, f"{hex_text(txn.session_id):>18}"
             self._origin, self._from = origin, origin_text(origin) if txn.session_id else ""
-        if type(txn) is SetDataTxn:  # nearly all are one of these two
+        if type(txn) is SetDataTxn:  # Fast paths for the two most common txns.
             details = f"{path_text(txn.path)}  {preview(txn.data)}  version {txn.version}"
         elif type(txn) is CreateTxn and txn.acl is None and not txn.owner:
             details = f"{path_text(txn.path)}  {preview(txn.data)}"
@@ -115,7 +117,7 @@ def _time_text(second: int) -> str:
 
 
 def _details(fields: dict[str, Any]) -> str:
-    """A txn's fields, on one line."""
+    """Format a txn's fields on one line."""
     words = []
     if "path" in fields:
         words.append(path_text(fields["path"]))
@@ -152,7 +154,7 @@ def _value(zxid: int, txn: Txn) -> dict[str, Any]:
 
 
 def _plain(fields: dict[str, Any]) -> dict[str, Any]:
-    """A txn's fields as JSON can hold them."""
+    """Convert a txn's fields to JSON values."""
     plain: dict[str, Any] = {}
     for name, value in fields.items():
         if name == "data":

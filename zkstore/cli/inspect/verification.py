@@ -1,4 +1,4 @@
-"""`verify`: everything checked, without a lock, so beside a server, too, and on a disk that cannot be written."""
+"""`inspect verify`: checks all files without taking the lock, so it works beside a server and on a read-only disk."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """What was looked at, and each finding; 1 if there is one."""
+    """Print what was checked and each finding. Return 1 if there are findings."""
     checked = check(source, screen.meter())
-    source.damage.clear()  # it is among the findings
+    source.damage.clear()  # The findings already include it.
     if screen.is_json:
         fields = checked._asdict()
         del fields["awaiting"]

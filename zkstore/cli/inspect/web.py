@@ -1,4 +1,4 @@
-"""`web`: the page over files that no server runs on, for as long as the command runs."""
+"""`inspect web`: serves the web UI for a data directory, snapshot or backup, without a running server."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ _HOST: Final = "127.0.0.1"
 
 
 def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
-    parser.add_argument("--port", type=int, default=0, metavar="N", help="the page's port (default: a free one)")
+    parser.add_argument("--port", type=int, default=0, metavar="N", help="the web UI's port (default: a free one)")
     parser.add_argument("--no-browser", action="store_true", help="only print the address; do not open a browser")
 
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Serve the page until Ctrl-C."""
+    """Serve the web UI until Ctrl-C."""
     opened = opening.of_files(source.facts.path, options.log_directory)
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:
         reason = getattr(error, "strerror", None) or error
         raise StorageError(
-            f"port {options.port} cannot be used: {reason}", advice="Name another one by --port"
+            f"port {options.port} cannot be used: {reason}", advice="Choose another one with --port"
         ) from None
     token = owner_token.new()
     link = owner_token.link(*listeners[0].address, token)
@@ -48,7 +48,7 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
             file = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-link-"))
             print(link, file=file, flush=True)
             shown, hint = link.partition("?")[0], f" if you open the link in {file.name}"
-        screen.line(f"{shown} shows {source.facts.path}, to you alone{hint}; Ctrl-C ends it")
+        screen.line(f"{shown} shows {source.facts.path}, only to you{hint}; Ctrl-C stops it")
         sys.stdout.flush()
         if sys.stdout.isatty() and not options.no_browser:
             webbrowser.open(link)
@@ -57,6 +57,9 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
 
 
 def _may_be_a_log() -> bool:
-    """A pipe is none: it leads to a script that wants the link. But a container's output goes to its log."""
+    """Return whether stdout may end up in a log, where the owner's token must not appear.
+
+    A pipe normally leads to a script that wants the link. In a container, however, all output goes to the log.
+    """
     is_pipe = stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode)
     return owner_token.is_in_container() or not (is_pipe or sys.stdout.isatty())

@@ -1,4 +1,4 @@
-"""`get`, `stat` and `acl`: one znode."""
+"""`inspect get`, `inspect stat` and `inspect acl`: show one znode."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """The answer for one znode."""
+    """Print the znode's data, Stat or ACL."""
     path = path_of(options.znode)
     record = record_of(view_of(source, options), path)
     if name == "get":
@@ -75,7 +75,7 @@ def _stat(path: bytes, record: bytes, screen: Screen) -> None:
 
 
 def kind_of(record: bytes, stat: Stat) -> str:
-    """persistent, ephemeral, container or TTL."""
+    """Describe the znode's kind: persistent, ephemeral, container or TTL."""
     extras = records_.extras_of(record)
     if extras is not None and extras.owner == records_.CONTAINER_OWNER:
         return "container"

@@ -1,11 +1,13 @@
-"""`zkstore shell`: znodes at the command line, with the commands, options and output of zkCli.sh.
+"""`zkstore shell`: reads and writes znodes, with the commands, options and output of zkCli.sh.
 
-Belongs here: what is typed and what is printed. Talking to a server belongs to `zkstore.client`.
+This package parses input and formats output; `zkstore.client` talks to the server. Read it in this order:
 
-Read in this order: `program` (the arguments, and a single command) and `conversation` (many commands); `shell` and
-`live_shell`, which these two give to commands; `syntax` and `text`, for input and output; `commands`, then the commands
-by subject: `znodes`, `access`, `watches`, `quotas`, `membership`, `past`, `recipes`; `reference` for `help`; `prompt`
-for a terminal.
+- `program` parses the arguments and runs a single command; `repl` runs many.
+- `shell` and `live_shell` hold the state that these two pass to commands.
+- `syntax` parses command lines, and `formatting` formats results.
+- `commands` lists the commands. Most are in `znodes`, `access`, `watches`, `quotas`, `membership`, `history` and
+  `recipes`.
+- `help_pages` has the help texts, and `prompt` the interactive prompt.
 """
 
 from zkstore.cli.shell.program import main

@@ -1,4 +1,4 @@
-"""Commands on identities and ACLs."""
+"""The shell's commands for authentication and ACLs."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:
     path, acl, version = check_path(line.word(0)), parse_acl(line.word(1)), line.number("-v", -1)
     if "-R" in line.flags:
         for each in (await subtree(shell.client, path))[1:]:
-            with suppress(NoNodeError):  # gone meanwhile
+            with suppress(NoNodeError):  # deleted since the listing
                 await shell.client.set_acl(each, acl, version=version)
-    # The top last: its new ACL might forbid to look at what is below.
+    # Change the subtree's root last, because its new ACL might forbid listing the subtree.
     stat = await shell.client.set_acl(path, acl, version=version)
     return CommandResult(text.stat_block(stat) if "-s" in line.flags else None, text.stat_value(stat))
 
@@ -46,35 +46,40 @@ async def _whoami(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult("\n".join(lines), [{"scheme": scheme, "user": user} for scheme, user in identities])
 
 
-# --- why an access is refused or allowed --------------------------------------------------------------
+# --- `access`: explains why an operation is allowed or denied ------------------------------------------
 
-_NEEDS: Final = (
+_PERMISSIONS: Final = (
     ("read", acls.READ, "get, exists, ls, watches"),
     ("write", acls.WRITE, "set"),
     ("create", acls.CREATE, "create of children"),
     ("delete", acls.DELETE, "delete of children"),
     ("admin", acls.ADMIN, "setAcl"),
 )
-_NEEDED_ABOVE: Final = ("delete", acls.DELETE)
-_NEEDED_ABOVE_FOR_NEW: Final = ("create", acls.CREATE)
+_PARENT_PERMISSION: Final = ("delete", acls.DELETE)
+_PARENT_PERMISSION_FOR_NEW: Final = ("create", acls.CREATE)
 _SUPER: Final = "super"
 _DIGEST: Final = "digest"
 
 
 class Concerned(NamedTuple):
-    """The ACL entries that match this client; those that match if the password is right; and users with another
-    password."""
+    """The entries of an ACL that apply to this client.
+
+    Attributes:
+        entries: those that certainly match.
+        unsure: those that match if the client's password is right.
+        other_passwords: the client's digest users that the ACL lists with a different password.
+    """
 
     entries: list[Acl]
     unsure: list[Acl]
     other_passwords: list[str]
 
     def granting(self, permission: int) -> list[str]:
-        """What gives the permission, as `scheme:id`."""
+        """Return the matching entries that grant the permission, as `scheme:id`."""
         return _names(self.entries, permission)
 
     def perhaps_granting(self, permission: int) -> list[str]:
-        """What gives it if the password is right; nothing where it is given anyway."""
+        """Return the entries that grant the permission if the password is right, or [] if it is granted anyway."""
         return [] if self.granting(permission) else _names(self.unsure, permission)
 
 
@@ -84,53 +89,53 @@ async def _access(shell: Shell, line: CommandLine) -> CommandResult:
     names = [f"{identity.scheme}:{identity.id}" for identity in identities]
     shown = [f"you are {on_a_line(', '.join(names)) or 'nobody'}"]
     value: dict[str, object] = {"path": path, "identities": names}
-    of_parent = _NEEDED_ABOVE
+    of_parent = _PARENT_PERMISSION
     try:
-        concerned = await _concerned_at(shell, path, identities)
+        matched = await _match_at(shell, path, identities)
     except NoNodeError:
         if path == "/":
             raise
-        of_parent = _NEEDED_ABOVE_FOR_NEW
+        of_parent = _PARENT_PERMISSION_FOR_NEW
         shown.append(f"{path} does not exist")
     else:
-        shown += _explain(path, concerned)
-        if concerned is not None:
-            value["permissions"] = {name: concerned.granting(bit) for name, bit, _ in _NEEDS}
-            value["if_password_is_right"] = {name: concerned.perhaps_granting(bit) for name, bit, _ in _NEEDS}
+        shown += _explain(path, matched)
+        if matched is not None:
+            value["permissions"] = {name: matched.granting(bit) for name, bit, _ in _PERMISSIONS}
+            value["if_password_is_right"] = {name: matched.perhaps_granting(bit) for name, bit, _ in _PERMISSIONS}
     if path != "/":
-        shown += await _explain_above(shell, path, identities, *of_parent)
+        shown += await _explain_parent(shell, path, identities, *of_parent)
     return CommandResult("\n".join(shown), value)
 
 
-def _explain(path: str, concerned: Concerned | None) -> list[str]:
-    """A line for each permission on `path`."""
-    if concerned is None:
+def _explain(path: str, matched: Concerned | None) -> list[str]:
+    """Return one line for each permission on `path`."""
+    if matched is None:
         return [f"{path}: you need read or admin to see its ACL, and you have neither"]
     return [
-        *(_line(name, f"on {path}", concerned, bit, use) for name, bit, use in _NEEDS),
-        *_other_passwords(path, concerned),
+        *(_line(name, f"on {path}", matched, bit, use) for name, bit, use in _PERMISSIONS),
+        *_other_passwords(path, matched),
     ]
 
 
-async def _explain_above(shell: Shell, path: str, identities: list[Identity], name: str, permission: int) -> list[str]:
-    """What its parent decides: the znode's own creation or deletion."""
+async def _explain_parent(shell: Shell, path: str, identities: list[Identity], name: str, permission: int) -> list[str]:
+    """Explain whether the client may create or delete `path`, which depends on the parent's ACL."""
     parent = path.rpartition("/")[0] or "/"
-    concerned = await _concerned_at(shell, parent, identities)
-    if concerned is None:
+    matched = await _match_at(shell, parent, identities)
+    if matched is None:
         return [f"{name} of {path} itself needs {name} on {parent}, whose ACL you may not see"]
-    line = _line(name, f"on {parent}", concerned, permission, f"{name} of {path} itself")
-    return [line, *_other_passwords(parent, concerned)]
+    line = _line(name, f"on {parent}", matched, permission, f"{name} of {path} itself")
+    return [line, *_other_passwords(parent, matched)]
 
 
-def _other_passwords(path: str, concerned: Concerned) -> list[str]:
+def _other_passwords(path: str, matched: Concerned) -> list[str]:
     return [
         f"the ACL of {path} names {on_a_line(name)} with a different password than yours"
-        for name in concerned.other_passwords
+        for name in matched.other_passwords
     ]
 
 
-def _line(name: str, where: str, concerned: Concerned, permission: int, use: str) -> str:
-    granted, perhaps = concerned.granting(permission), concerned.perhaps_granting(permission)
+def _line(name: str, where: str, matched: Concerned, permission: int, use: str) -> str:
+    granted, perhaps = matched.granting(permission), matched.perhaps_granting(permission)
     verdict = "no"
     if granted:
         verdict = f"yes, by {on_a_line(', '.join(granted))}"
@@ -139,8 +144,8 @@ def _line(name: str, where: str, concerned: Concerned, permission: int, use: str
     return f"{name} {where} ({use}): {verdict}"
 
 
-async def _concerned_at(shell: Shell, path: str, identities: list[Identity]) -> Concerned | None:
-    """The entries of a znode's ACL that concern this client; None if it may not see them. Raises NoNodeError."""
+async def _match_at(shell: Shell, path: str, identities: list[Identity]) -> Concerned | None:
+    """Match a znode's ACL against this client, or return None if it may not read the ACL. Raises NoNodeError."""
     try:
         return concerning((await shell.client.get_acl(path))[0], identities)
     except NoAuthError:
@@ -148,17 +153,17 @@ async def _concerned_at(shell: Shell, path: str, identities: list[Identity]) -> 
 
 
 def concerning(acl: tuple[Acl, ...], identities: list[Identity]) -> Concerned:
-    """Which entries of an ACL, as a server has shown it, match this client.
+    """Determine which entries of an ACL, as the server returned it, match this client.
 
-    A server reports only the users of the client's digests. Whether a password matches follows from how it shows the
-    ACL: in full to a client with admin, and without digests to one with only read.
+    The server reports only the user names of the client's digest identities. Whether a password matches is inferred
+    from the ACL's form: a client with admin permission sees it in full, and one with only read sees redacted digests.
     """
     if acls.has_super(identities):
         return Concerned([Acl(acls.ALL, _SUPER, "")], [], [])
     if not acl:
         return Concerned([Acl(acls.ALL, "", "")], [], [])
     users = {identity.id for identity in identities if identity.scheme == _DIGEST}
-    certain = [entry for entry in acl if entry.scheme != _DIGEST and _is_about(entry, identities)]
+    certain = [entry for entry in acl if entry.scheme != _DIGEST and _matches(entry, identities)]
     named = [entry for entry in acl if entry.scheme == _DIGEST and _user_of(entry) in users]
     is_redacted = any(entry.scheme == _DIGEST and entry == acls.redact((entry,))[0] for entry in acl)
     possible = [entry for entry in named if not (is_redacted and entry.perms & acls.ADMIN)]
@@ -171,7 +176,7 @@ def concerning(acl: tuple[Acl, ...], identities: list[Identity]) -> Concerned:
     return Concerned([entry for entry in acl if entry in certain], possible, list(other_passwords))
 
 
-def _is_about(entry: Acl, identities: list[Identity]) -> bool:
+def _matches(entry: Acl, identities: list[Identity]) -> bool:
     return acls.allows((entry._replace(perms=acls.ALL),), acls.ALL, identities)
 
 

@@ -1,4 +1,4 @@
-"""All commands by name, those on the shell itself among them, and how one line is carried out."""
+"""The table of all shell commands, the built-in ones such as `help` and `redo`, and the code that runs a command."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from zkstore.version import VERSION
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-_ALIKE: Final = 0.7
-_INSTEAD: Final = {"rmr": "deleteall", "ls2": "ls -s", "leaders": "locks"}
+_SIMILARITY_CUTOFF: Final = 0.7
+_REPLACEMENTS: Final = {"rmr": "deleteall", "ls2": "ls -s", "leaders": "locks"}
 
 
 async def _connect(shell: LiveShell, line: CommandLine) -> CommandResult:
@@ -32,7 +32,7 @@ async def _close(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 def _search(what: str) -> Command:
     async def search(shell: Shell, line: CommandLine) -> CommandResult:
-        from zkstore.cli.shell import recipes  # Other commands do not wait for this import.
+        from zkstore.cli.shell import recipes  # Imported here so that other commands start faster.
 
         return await recipes.search(shell, line, what)
 
@@ -47,7 +47,7 @@ async def _quit(shell: Shell, line: CommandLine) -> CommandResult:
 async def _help(shell: Shell, line: CommandLine) -> CommandResult:
     if not line.words:
         return CommandResult(reference.overview(COMMANDS), sorted(COMMANDS))
-    command = _known(line.word(0))
+    command = _find_command(line.word(0))
     return CommandResult(reference.explanation(command), reference.explanation_value(command))
 
 
@@ -80,7 +80,7 @@ def _entry(shell: Shell, number: str) -> str:
 
 
 def meant(shell: Shell, words: list[str]) -> list[str]:
-    """The command that will be carried out: for a redo, what it repeats."""
+    """Return the command that will actually run: for `redo`, the command that it repeats."""
     if words[0] == "redo" and len(words) == 2:
         with suppress(UsageError):
             return split(_entry(shell, words[1])) or words
@@ -110,13 +110,13 @@ COMMANDS: Final[dict[str, Command]] = {
 
 
 def is_offline(words: list[str]) -> bool:
-    """Whether a command makes sense without a server; one that is not known does."""
+    """Return whether a command can run without a server. An unknown command can."""
     command = COMMANDS.get(words[0])
     return command is None or not command.needs_connection or reference.is_asked(words[1:])
 
 
 def ends_with_answer(words: list[str]) -> bool:
-    """Whether any `Shell` will do for a command, as nothing of it goes on: neither a watch nor a session."""
+    """Return whether a plain `Shell` can run a command, because it sets no watch and does not manage the session."""
     command = COMMANDS.get(words[0])
     if command is None or reference.is_asked(words[1:]):
         return True
@@ -127,21 +127,21 @@ def ends_with_answer(words: list[str]) -> bool:
     return not command.needs_live_shell and "-w" not in line.flags
 
 
-def _known(name: str) -> Command:
+def _find_command(name: str) -> Command:
     if name in COMMANDS:
         return COMMANDS[name]
-    import difflib  # only needed after a typing error
+    import difflib  # only needed after a typo
 
     near = next((known for known in COMMANDS if known.lower() == name.lower()), None)
-    near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_ALIKE)), None)
-    near = _INSTEAD.get(name, near)
+    near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_SIMILARITY_CUTOFF)), None)
+    near = _REPLACEMENTS.get(name, near)
     advice = f"did you mean {near}?" if near else "`help` lists the commands"
     raise UsageError(f"Command not found {on_a_line(name)}; {advice}")
 
 
 async def run(shell: Shell, words: list[str]) -> CommandResult:
-    """Carry out one command. Raises UsageError, or whatever the client raises."""
-    command = _known(words[0])
+    """Run one command. Raises UsageError, or any of the client's errors."""
+    command = _find_command(words[0])
     if reference.is_asked(words[1:]):
         command, words = COMMANDS["help"], ["help", command.name]
     line = command.parse(words[1:])
@@ -149,11 +149,11 @@ async def run(shell: Shell, words: list[str]) -> CommandResult:
         shell.print_error(line.note)
     if command.needs_connection and not shell.is_open:
         raise ClientError("Not connected")
-    return await command.run(cast("LiveShell", shell), line)  # `ends_with_answer` says when it is one
+    return await command.run(cast("LiveShell", shell), line)  # See `is_one_shot` for why the cast is safe.
 
 
 async def execute(shell: Shell, words: list[str]) -> int:
-    """Carry out one command and print what it says; 0, 1 if it failed, 2 if it made no sense."""
+    """Run one command and print its result. Return 0 for success, 1 for failure, or 2 for wrong usage."""
     try:
         result = await run(shell, words)
     except UsageError as error:

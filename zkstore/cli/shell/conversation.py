@@ -1,9 +1,8 @@
-"""A session that goes on for as long as there are commands: one, lines from a pipe, or what is typed at a terminal."""
+"""The shell's command loop under trio. It runs one command, a script from stdin, or an interactive prompt."""
 
 from __future__ import annotations
 
 import io
-import logging
 import signal
 import sys
 from collections.abc import AsyncGenerator, Iterator
@@ -21,20 +20,15 @@ from zkstore.cli.shell.syntax import is_comment, quote_left_open, split
 from zkstore.errors import AuthFailedError, ClientError, ConfigError, ConnectionLossError
 from zkstore.net import decoding
 
-_PATIENT: Final = frozenset({"close", "watch"})
-"""Commands that need no answer, or that wait for whatever comes."""
+_NO_TIMEOUT_COMMANDS: Final = frozenset({"close", "watch"})
+"""Commands that are not cancelled when the servers stay unreachable: they need no reply, or wait indefinitely."""
 
 
 def run(settings: Settings, command: list[str]) -> int:
-    """Carry out `command`, or what the input has if it is empty; the exit status."""
-    # The client warns programmers of a blocked event loop. Here that is only Ctrl-Z, or a pager that does not read.
-    logger = logging.getLogger("zkstore.client")
-    level = logger.level
-    logger.setLevel(logging.ERROR)
-    try:
+    """Run `command`, or the commands on stdin if it is empty, and return the exit status."""
+    # The client warns about a blocked event loop. Here the cause can only be Ctrl-Z or a pager that is not reading.
+    with terminal.quiet_client_log():
         return trio.run(_in_nursery, settings, command)
-    finally:
-        logger.setLevel(level)
 
 
 async def _in_nursery(settings: Settings, command: list[str]) -> int:
@@ -42,9 +36,9 @@ async def _in_nursery(settings: Settings, command: list[str]) -> int:
     async with trio.open_nursery() as nursery:
         shell = LiveShell(settings, nursery, prints_states=not command)
         try:
-            status = await _converse(shell, command, at_terminal)
+            status = await _dispatch(shell, command, at_terminal)
         finally:
-            if not at_terminal:  # Scripts take the answer from the last lines, so closing must add no events.
+            if not at_terminal:  # Scripts parse the last lines of output, so closing must not print events.
                 shell.print_waiting_events()
                 shell.prints_states = shell.prints_watches = False
             with trio.CancelScope(shield=True):
@@ -54,18 +48,18 @@ async def _in_nursery(settings: Settings, command: list[str]) -> int:
     return status
 
 
-async def _converse(shell: LiveShell, command: list[str], at_terminal: bool) -> int:
+async def _dispatch(shell: LiveShell, command: list[str], at_terminal: bool) -> int:
     if command:
         if is_offline(command):
             return await execute(shell, command)
         return await _open(shell) or await _interruptible(shell, command)
     if at_terminal:
-        from zkstore.cli.shell.prompt import read_lines  # prompt_toolkit: only people at a terminal wait for it
+        from zkstore.cli.shell.prompt import read_lines  # prompt_toolkit is slow to import.
 
         print(f"Connecting to {shell.servers}", flush=True)
-        await _open(shell)  # without a server `connect` can still be tried
+        await _open(shell)  # If this fails, the user can still try `connect`.
         await _loop(shell, read_lines(shell), is_script=False)
-        return 0  # the user at the terminal has seen what failed
+        return 0  # The user has already seen any errors.
     try:
         return await _open(shell) or await _loop(shell, read_commands(sys.stdin), is_script=True)
     except UnicodeDecodeError as error:
@@ -88,7 +82,7 @@ async def _open(shell: LiveShell) -> int:
 
 
 async def _loop(shell: LiveShell, lines: AsyncGenerator[str, None], *, is_script: bool) -> int:
-    """Carry out line after line; the status is 0 only if every command succeeded. Ctrl-C ends a whole script."""
+    """Run each line as a command. Return 0 only if all succeeded. Ctrl-C aborts a whole script."""
     status = 0
     async with aclosing(lines):
         async for line in lines:
@@ -110,9 +104,9 @@ async def _loop(shell: LiveShell, lines: AsyncGenerator[str, None], *, is_script
 
 
 async def _interruptible(shell: LiveShell, words: list[str]) -> int:
-    """Carry out one command; Ctrl-C ends it and nothing else. It is how a `watch` is meant to end.
+    """Run one command so that Ctrl-C cancels only that command. For `watch`, Ctrl-C is the normal way to finish.
 
-    So does a session that no server answers any more: a script would wait for ever.
+    The command is also cancelled if no server responds for a whole session timeout, so that a script cannot hang.
     """
     command = meant(shell, words)
     status = 0 if command[0] == "watch" else INTERRUPTED
@@ -132,18 +126,18 @@ async def _interruptible(shell: LiveShell, words: list[str]) -> int:
                 scope.cancel()
 
             nursery.start_soon(cancel_on_interrupt)
-            if not (is_offline(command) or command[0] in _PATIENT):
+            if not (is_offline(command) or command[0] in _NO_TIMEOUT_COMMANDS):
                 nursery.start_soon(cancel_when_given_up)
             status = await execute(shell, words)
             nursery.cancel_scope.cancel()
     return status
 
 
-# --- commands from a pipe or a file, in any encoding and with any line ends ---------------------------
+# --- reading commands from a pipe or a file, in any encoding and with any line endings ----------------
 
 
 class Joining:
-    """Joins lines (with their line ends) into commands: one line each, or as many as an open quote takes."""
+    """Joins lines, given with their line endings, into commands. A command continues while a quote is open."""
 
     def __init__(self) -> None:
         self._parts: list[str] = []
@@ -151,7 +145,7 @@ class Joining:
         self._ends: set[str] = set()
 
     def add(self, line: str) -> Iterator[str]:
-        """The command that this line completes, if it does."""
+        """Add a line, and yield the command that it completes, if any."""
         self._quote = self._quote_after(line)
         self._parts.append(line)
         if end := line[len(line.rstrip("\r\n")) :]:
@@ -163,27 +157,27 @@ class Joining:
         return "" if not self._quote and is_comment(line) else quote_left_open(line, self._quote)
 
     def rest(self) -> Iterator[str]:
-        """What is there still; at the end of all lines a quote may be open in it."""
+        """Yield the buffered command, if any. At the end of the input, it may have an unclosed quote."""
         if self._parts:
             text, self._parts, self._quote = "".join(self._parts), [], ""
-            # If all line ends are alike, they are the file's convention and not part of a value.
+            # If all line endings are the same, they are the file's convention and not part of a value.
             yield text.replace(next(iter(self._ends)), "\n") if len(self._ends) == 1 else text
 
 
 async def read_commands(stream: IO[str]) -> AsyncGenerator[str, None]:
-    """All commands, each as soon as it is there. Raises UnicodeError where a file is not what its beginning says."""
-    if isinstance(stream, io.TextIOWrapper):  # a program may have put something else there
-        await trio.to_thread.run_sync(_detect, stream, abandon_on_cancel=True)
-    joining = Joining()
+    """Yield each command as soon as it is complete. Raises UnicodeError if the input changes its encoding."""
+    if isinstance(stream, io.TextIOWrapper):  # An embedding program may have replaced stdin.
+        await trio.to_thread.run_sync(_detect_encoding, stream, abandon_on_cancel=True)
+    joiner = Joining()
     while line := await trio.to_thread.run_sync(stream.readline, abandon_on_cancel=True):
-        for command in joining.add(line):
+        for command in joiner.add(line):
             yield command
-    for command in joining.rest():
+    for command in joiner.rest():
         yield command
 
 
-def _detect(stream: io.TextIOWrapper) -> None:
-    """Read on by the encoding of what comes first. Bytes that are no UTF-8 stay what they are, as surrogates."""
+def _detect_encoding(stream: io.TextIOWrapper) -> None:
+    """Set the stream's encoding from its first bytes. In UTF-8, invalid bytes are preserved as surrogates."""
     begin = stream.buffer.peek() if isinstance(stream.buffer, io.BufferedReader) else b""
     encoding = decoding.encoding_of(begin)
     errors = "surrogateescape" if encoding == decoding.UTF_8 else "strict"

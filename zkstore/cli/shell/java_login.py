@@ -1,4 +1,4 @@
-"""The shell's identity from a Java login configuration (JAAS), which zkCli.sh finds through its variables:
+"""Reads the shell's credentials from a JAAS login configuration, which is located as zkCli.sh locates it:
 
     CLIENT_JVMFLAGS="-Djava.security.auth.login.config=/etc/zookeeper/client.conf"
 
@@ -6,15 +6,15 @@
         org.apache.zookeeper.server.auth.DigestLoginModule required username="bob" password="secret";
     };
 
-or by a Kerberos ticket: that of `kinit`, or one that the keys in a file give.
+Kerberos works too, with a ticket from `kinit` or from a keytab:
 
     Client {
         com.sun.security.auth.module.Krb5LoginModule required
         useKeyTab=true keyTab="/etc/hbase.keytab" principal="hbase/n1.example.org@EXAMPLE.ORG";
     };
 
-As with zkCli.sh, a file that cannot be used is reported, and the shell goes on without an identity. One without such a
-section is for servers, whose variables these often are.
+As in zkCli.sh, an unusable file is reported and the shell continues unauthenticated. A file without a client section is
+ignored silently, because these variables are often set for a server.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from zkstore.errors import ConfigError
 _FILE: Final = "java.security.auth.login.config"
 _SECTION: Final = "zookeeper.sasl.clientconfig"
 _SWITCH: Final = "zookeeper.sasl.client"
-_REALMS: Final = "java.security.krb5.conf"
+_KRB5_CONF: Final = "java.security.krb5.conf"
 _SERVER: Final = "zookeeper.server.principal"
 
 
 def from_variables(environ: Mapping[str, str]) -> Identities:
-    """The user that the file names, if there is one."""
+    """Return the identity from the JAAS file that the JVM options name, if there is one."""
     if not any(_FILE in environ.get(name, "") for name in JAVA_OPTIONS):
         return Identities()
-    from zkstore.configuration import properties  # Most shells are given no file.
+    from zkstore.configuration import properties  # Imported here because most runs have no JAAS file.
 
     options = dict(option for name in JAVA_OPTIONS for option in properties.from_options(environ.get(name, "")))
     if _FILE not in options or options.get(_SWITCH, "").lower() == "false":
@@ -51,8 +51,8 @@ def from_variables(environ: Mapping[str, str]) -> Identities:
     return Identities([] if credential is None else [("sasl", credential)], is_from_flag=False)
 
 
-def _read(path: Path, name: str, options_of_java: Mapping[str, str]) -> bytes | None:
-    """How the section `name` has one log in, as `client.sasl_login` takes it; None where there is no such section.
+def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None:
+    """Return the credential of the section `name` for `client.sasl_login`, or None if there is no such section.
 
     Raises ConfigError.
     """
@@ -67,8 +67,8 @@ def _read(path: Path, name: str, options_of_java: Mapping[str, str]) -> bytes | 
     for module in modules:
         options = module.values
         if module.is_kerberos:
-            _take_keys(options, options_of_java, f"{path}:{module.line}")
-            return options_of_java.get(_SERVER, "").encode()
+            _configure_kerberos(options, jvm_options, f"{path}:{module.line}")
+            return jvm_options.get(_SERVER, "").encode()
         if "username" in options and "password" in options:
             return f"{options['username']}:{options['password']}".encode("utf-8", "surrogateescape")
     if modules:
@@ -76,12 +76,12 @@ def _read(path: Path, name: str, options_of_java: Mapping[str, str]) -> bytes | 
     return None
 
 
-def _take_keys(options: Mapping[str, str], options_of_java: Mapping[str, str], place: str) -> None:
-    """Be the principal whose keys a module names, if it names any. Raises ConfigError."""
+def _configure_kerberos(options: Mapping[str, str], jvm_options: Mapping[str, str], place: str) -> None:
+    """Configure GSSAPI with the krb5.conf and the module's keytab, if they are given. Raises ConfigError."""
     from zkstore import gssapi
 
-    if _REALMS in options_of_java:
-        gssapi.use_configuration(Path(options_of_java[_REALMS]))
+    if _KRB5_CONF in jvm_options:
+        gssapi.use_configuration(Path(jvm_options[_KRB5_CONF]))
     if "keyTab" not in options:
         return
     if "principal" not in options:

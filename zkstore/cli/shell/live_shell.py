@@ -1,6 +1,6 @@
-"""A shell whose session goes on between commands, with the watches that they leave.
+"""A shell whose session and watches persist between commands.
 
-Events are printed as they come, and before the output of the command that caused them.
+Events are printed as they arrive, and before the output of the command that caused them.
 """
 
 from __future__ import annotations
@@ -18,39 +18,42 @@ from zkstore.client import Client, SessionState, Watch, WatchEvent, connect, dia
 from zkstore.errors import ClientError
 
 PATIENCE_S: Final = 2.0
-"""After this long without a connection the shell says what is being tried."""
+"""After this long without a connection, the shell reports that it is still trying."""
 
-_LOOK_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.1
 
 
-class _HeardWatch(Watch):
-    """Says that there are events, and leaves them in line: a task that waited for one would hold it until its turn
-    comes, while others print those after it."""
+class _NotifyingWatch(Watch):
+    """A watch that signals new events without dequeuing them.
+
+    A task that waited by receiving would hold its event until it is next scheduled. Meanwhile, another task could print
+    later events first.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self._news = trio.Event()
+        self._changed = trio.Event()
 
-    async def wait_for_news(self) -> None:
-        """Return when something has come since the last time, be it the end."""
-        await self._news.wait()
-        self._news = trio.Event()
+    async def wait_for_change(self) -> None:
+        """Wait until an event has arrived or the watch has closed since the last call."""
+        await self._changed.wait()
+        self._changed = trio.Event()
 
     def put(self, event: WatchEvent) -> None:
         super().put(event)
-        self._news.set()
+        self._changed.set()
 
     def close(self) -> None:
         super().close()
-        self._news.set()
+        self._changed.set()
 
 
 class LiveShell(Shell):
-    """`nursery` carries the client and the tasks that print events."""
+    """A `Shell` with a long-lived client. The client and the tasks that print events run in `nursery`."""
 
     def __init__(self, settings: Settings, nursery: trio.Nursery, *, prints_states: bool) -> None:
         super().__init__(settings)
-        self.watch: _HeardWatch = _HeardWatch()
+        self.watch: _NotifyingWatch = _NotifyingWatch()
         self._nursery = nursery
         self.prints_states = prints_states
         self._given_up_s = inf
@@ -62,7 +65,7 @@ class LiveShell(Shell):
 
     @property
     def client(self) -> Client:
-        """The client; ClientError while there is none."""
+        """The client. Raises ClientError if the shell is not connected."""
         if self._client is None:
             raise ClientError("Not connected")
         return self._client
@@ -73,10 +76,10 @@ class LiveShell(Shell):
         return SessionState.CLOSED if self._client is None else self._client.state
 
     async def open(self, servers: str) -> None:
-        """Connect, after ending the old session. Raises ConnectionLossError, AuthFailedError or ConfigError."""
+        """Close any current session and open a new one. Raises ConnectionLossError, AuthFailedError or ConfigError."""
         await self.close()
         self.servers = servers
-        self._client = await self._nursery.start(self._hold)
+        self._client = await self._nursery.start(self._run_client)
 
     async def close(self) -> None:
         """End the session."""
@@ -86,9 +89,9 @@ class LiveShell(Shell):
         self._release.set()
         await self._released.wait()
 
-    async def _hold(self, task_status: trio.TaskStatus[Client]) -> None:
-        """Keep a client open until `close`; a task of its own, since a client lives in its task's `async with`."""
-        self._release, self._released, self.watch = trio.Event(), trio.Event(), _HeardWatch()
+    async def _run_client(self, task_status: trio.TaskStatus[Client]) -> None:
+        """Keep a client open until `close`. This is a separate task because a client is bound to its `async with`."""
+        self._release, self._released, self.watch = trio.Event(), trio.Event(), _NotifyingWatch()
         release, released, watch = self._release, self._released, self.watch
         client = connect(
             self.servers,
@@ -98,7 +101,7 @@ class LiveShell(Shell):
             auth=self.settings.auth,
             dial=dial_tcp if self.settings.tls is None else dial_tls(self.settings.tls),
         )
-        self._nursery.start_soon(self._tell_progress, client)
+        self._nursery.start_soon(self._report_slow_connect, client)
         try:
             async with client:
                 self._nursery.start_soon(self._print_events, watch)
@@ -109,17 +112,17 @@ class LiveShell(Shell):
             watch.close()
             released.set()
 
-    async def _tell_progress(self, client: Client) -> None:
+    async def _report_slow_connect(self, client: Client) -> None:
         await trio.sleep(PATIENCE_S)
         if client.state is SessionState.CONNECTING:
-            from zkstore.cli.call_trouble import nothing_listens  # A shell that connects does not wait for this import.
+            from zkstore.cli.call_trouble import nothing_listens  # Imported here to keep startup fast.
 
             terminal.complain(f"still trying {self.servers} ({client.failure}){nothing_listens(self.servers)}")
 
     async def wait_given_up(self) -> None:
-        """Returns when no server has been there for so long that the session cannot be alive any more."""
+        """Wait until the servers have been unreachable for so long that the session must have expired."""
         while (left_s := self._given_up_s - trio.current_time()) > 0:
-            await trio.sleep(min(left_s, _LOOK_S))
+            await trio.sleep(min(left_s, _POLL_INTERVAL_S))
 
     # --- output -------------------------------------------------------------------------------------
 
@@ -129,9 +132,9 @@ class LiveShell(Shell):
             while True:
                 self._event(self.watch.receive_nowait())
 
-    async def _print_events(self, watch: _HeardWatch) -> None:
+    async def _print_events(self, watch: _NotifyingWatch) -> None:
         while not watch.closed:
-            await watch.wait_for_news()
+            await watch.wait_for_change()
             self.print_waiting_events()
 
     async def _follow_states(self, client: Client) -> None:

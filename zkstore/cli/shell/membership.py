@@ -1,4 +1,4 @@
-"""Commands on the ensemble's members: who they are, and changing that."""
+"""The shell's `config` and `reconfig` commands, which show and change the ensemble's membership."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _RECONFIG_USAGE: Final = (
     "[-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]"
 )
 _ANY_HOST: Final = ("", "0.0.0.0", "[::]", "[0:0:0:0:0:0:0:0]")
-_MEMBER: Final = re.compile(r"[^;]+:\d+:\d+[^;]*(;.*)?")  # the server takes it apart, this only sees that it is one
+_MEMBER: Final = re.compile(r"[^;]+:\d+:\d+[^;]*(;.*)?")  # Only a rough check; the server parses the line.
 
 
 async def _config(shell: Shell, line: CommandLine) -> CommandResult:
@@ -30,16 +30,16 @@ async def _config(shell: Shell, line: CommandLine) -> CommandResult:
 
 
 def _client_config(config: str) -> str:
-    """The version and what a client needs to connect: `100000000 host:port,host:port`."""
+    """Return the version and the client connect string, as in `100000000 host:port,host:port`."""
     version, addresses = "", []
     for line in config.splitlines():
         name, _, value = line.partition("=")
         if name == "version":
             version = value
         elif name.startswith("server.") and ";" in value:
-            server, *clients = value.split(";")  # the second is for TLS, and may be the only one
+            server, *clients = value.split(";")  # The second client address is for TLS, and may be the only one.
             host, _, port = next(filter(None, clients), "").rpartition(":")
-            if host in _ANY_HOST:  # the one that its peers use will do
+            if host in _ANY_HOST:  # Use the host of its quorum address instead.
                 host = server.partition("]")[0] + "]" if server.startswith("[") else server.partition(":")[0]
             addresses.append(f"{host}:{port}")
     return f"{version} {','.join(addresses)}"
@@ -78,8 +78,8 @@ def _version(word: str) -> int:
 
 
 def _members(path: Path) -> str:
-    """The server lines of a file of members, one a line; its version says nothing about the next one."""
-    # Few commands read a file; the others do not wait for the imports.
+    """Read a membership file and return its lines, except `version`, which does not apply to the new membership."""
+    # Imported here so that other commands start faster.
     from zkstore.configuration import properties
     from zkstore.net import decoding
 

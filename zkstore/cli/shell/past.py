@@ -1,4 +1,4 @@
-"""The shell's commands on the past: get, stat and ls as of a zxid or a time, and a watch from there on."""
+"""The shell's access to history: `get`, `stat` and `ls` with --at, and `watch` with --from."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ FROM = "--from"
 async def _zxid(shell: Shell, text: str, path: str) -> int:
     try:
         return await shell.client.history.resolve(text)
-    except RequestError as error:  # about the whole command, whose path this request did not need
+    except RequestError as error:  # This request has no path, so report the command's path.
         raise type(error)(path) from error
 
 
-async def _absent(shell: Shell, path: str, zxid: int) -> HistoryError | NoNodeError:
-    """What to say where there was no znode, or none that this client may see."""
+async def _absent_error(shell: Shell, path: str, zxid: int) -> HistoryError | NoNodeError:
+    """Return the error for a znode that did not exist at `zxid`, or that is hidden from this client."""
     if (await shell.client.history.facts()).sees_all:
         return NoNodeError(path)
     return HistoryError(
@@ -40,37 +40,37 @@ def _refuse(line: CommandLine, *flags: str) -> None:
 
 
 async def get(shell: Shell, line: CommandLine, path: str) -> tuple[bytes | None, Stat]:
-    """Data and Stat as `--at` says."""
+    """Return the data and Stat at the point given by `--at`."""
     _refuse(line, "-w")
     zxid = await _zxid(shell, line.values[AT], path)
     try:
         return await shell.client.history.get_at(path, zxid)
     except NoNodeError:
-        raise await _absent(shell, path, zxid) from None
+        raise await _absent_error(shell, path, zxid) from None
 
 
 async def stat(shell: Shell, line: CommandLine, path: str) -> Stat | None:
-    """The Stat as `--at` says."""
+    """Return the Stat at the point given by `--at`."""
     return (await get(shell, line, path))[1]
 
 
 async def children(shell: Shell, line: CommandLine, path: str) -> tuple[list[str], Stat]:
-    """The children and the Stat as `--at` says."""
+    """Return the children and Stat at the point given by `--at`."""
     _refuse(line, "-w", "-R")
     zxid = await _zxid(shell, line.values[AT], path)
     try:
         return await shell.client.history.children_at(path, zxid)
     except NoNodeError:
-        raise await _absent(shell, path, zxid) from None
+        raise await _absent_error(shell, path, zxid) from None
 
 
 async def watch(shell: LiveShell, line: CommandLine, path: str) -> None:
-    """Print what happened since `--from`, and go on with what happens, until interrupted."""
+    """Print the events since `--from`, then live events until interrupted."""
     if "-R" not in line.flags:
         raise UsageError(f"{FROM} always covers the whole subtree; add -R")
     after_zxid = await _zxid(shell, line.values[FROM], path)
     if not (await shell.client.history.facts()).sees_all:
         shell.print_error("only the user super sees events of znodes that no longer exist (`zkstore manual security`)")
-    from zkstore.client.resuming import Resumption  # with trio, which the other commands do without
+    from zkstore.client.resuming import Resumption  # Imports trio, which most commands avoid.
 
     await Resumption(shell.client, path, after_zxid, shell.print_event).run()

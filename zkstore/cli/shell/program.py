@@ -1,4 +1,4 @@
-"""`zkstore shell`: its arguments, and a single command that is run without an event loop."""
+"""The entry point of `zkstore shell`: parses the arguments, and runs a single command without an event loop."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the shell; 0 fine, 1 the command failed, 2 usage."""
+    """Run the shell. Return 0 for success, 1 if the command failed, or 2 for wrong usage."""
     parser = _parser()
     options = parser.parse(arguments)
-    if options.command[:1] == ["--"]:  # by custom it ends the options, and argparse leaves it there
+    if options.command[:1] == ["--"]:  # argparse keeps the end-of-options marker in a REMAINDER argument.
         del options.command[0]
     if options.auth.has_read_input and not options.command:
         parser.error("--auth-file - uses up standard input; give the command as an argument, or name a file")
@@ -59,7 +59,7 @@ def main(arguments: list[str]) -> int:
     except* KeyboardInterrupt:
         status = INTERRUPTED
     except* BrokenPipeError:
-        # The reader of the output has gone. Discard the rest, or Python would complain when it exits.
+        # The reader has closed the pipe. Discard the remaining output, or Python would report an error at exit.
         terminal.drop_output()
     except* OSError as group:
         unwritable = group
@@ -73,25 +73,25 @@ def main(arguments: list[str]) -> int:
 def _run(settings: Settings, command: list[str]) -> int:
     status = _run_blocking(settings, command) if command else None
     if status is None:
-        from zkstore.cli.shell import conversation  # with trio, which takes longer to load than a server to answer
+        from zkstore.cli.shell import conversation  # Imports trio, which takes longer than a request does.
 
         status = conversation.run(settings, command)
     return status
 
 
 def as_given(word: str) -> str:
-    """A word of the command line by its bytes, which mean UTF-8 to a server, whatever they mean to this terminal."""
+    """Decode an argument's raw bytes as UTF-8, as the server will, regardless of the locale."""
     return os.fsencode(word).decode("utf-8", "surrogateescape")
 
 
 def identities_of(options: argparse.Namespace) -> credentials.Identities:
-    """Those that the flags or the variable give, or else the login that zkCli.sh would use."""
+    """Return the credentials from the flags or the variable, or else those that zkCli.sh would use."""
     given: credentials.Identities = options.auth
     return given if len(given) else java_login.from_variables(os.environ)
 
 
 def add_server_arguments(parser: Parser) -> None:
-    """`-server` and `-timeout`, as zkCli.sh has them."""
+    """Add zkCli.sh's `-server` and `-timeout` options."""
     parser.add_argument(
         "-server",
         "--server",
@@ -128,7 +128,7 @@ def _parser() -> Parser:
         help="keep trying to connect for as long as it takes",
     )
     parser.add_argument(
-        "--json", dest="as_json", action="store_true", help="one line of JSON for each answer and event"
+        "--json", dest="as_json", action="store_true", help="one line of JSON for each result and event"
     )
     credentials.add_argument(parser)
     add_arguments(parser)
@@ -147,8 +147,10 @@ def _parser() -> Parser:
 
 
 def _run_blocking(settings: Settings, command: list[str]) -> int | None:
-    """Run the command and return its exit status. None means that nothing was sent, and `conversation` has to run it,
-    which can wait and explain."""
+    """Run the command on a blocking socket and return its exit status.
+
+    Return None if the command was not sent. The caller then uses `repl`, which can retry and explain failures.
+    """
     if not ends_with_answer(command):
         return None
     if is_offline(command):

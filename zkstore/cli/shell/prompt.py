@@ -1,6 +1,6 @@
-"""The shell at a terminal: a prompt with history, and completion of commands and paths.
+"""The interactive prompt, with history and with completion of commands and paths.
 
-prompt_toolkit waits for keys in a thread of its own, so that events are printed above the prompt meanwhile.
+prompt_toolkit reads keys in a worker thread, so events can be printed above the prompt in the meantime.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from zkstore.cli.terminal import complain, on_a_line
 from zkstore.errors import ZkStoreError
 
 COMPLETION_S_MAX = 1.0
-"""How long a Tab may wait for the server."""
+"""How long tab completion waits for the server."""
 
 
 async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
-    """The lines that the user types, until Ctrl-D; Ctrl-C only drops the line. Enter ends one if no quote is open."""
+    """Yield the user's lines until Ctrl-D. Ctrl-C discards the line, and Enter continues it inside a quote."""
     history, notice = open_history()
     session: PromptSession[str] = PromptSession(
         history=history,
@@ -50,7 +50,7 @@ async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
     while True:
         prompt = f"[zk: {shell.servers}({state_name(shell.state)}) {len(shell.history)}] "
         try:
-            with patch_stdout(raw=True):  # events that come now are printed above the prompt
+            with patch_stdout(raw=True):  # Prints events above the prompt.
                 line = await trio.to_thread.run_sync(session.prompt, prompt, abandon_on_cancel=True)
         except KeyboardInterrupt:
             continue
@@ -60,13 +60,13 @@ async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
 
 
 class CommandCompleter(Completer):
-    """Commands for the first word; then paths by their parent's children, and the command's options."""
+    """Completes command names, a command's options, and znode paths."""
 
     def __init__(self, shell: LiveShell) -> None:
         self._shell = shell
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
-        """Called in the prompt's thread."""
+        """Yield the completions. This runs in the prompt's thread."""
         before, quote, word = unfinished_word(document.text_before_cursor)
         for candidate in self._candidates(before.split(), word):
             if candidate.startswith(word) and (text := quoted(candidate, quote)):
@@ -88,16 +88,16 @@ class CommandCompleter(Completer):
             try:
                 return await self._shell.client.children(path)
             except ZkStoreError:
-                return []  # nothing there, nothing to complete
+                return []
         return []
 
 
-# --- typed lines, kept for the next run unless they hold a password -----------------------------------
+# --- the history file, which omits lines that may contain a password ----------------------------------
 
-_ALIKE: Final = 0.75
+_SIMILARITY_CUTOFF: Final = 0.75
 _SECRET: Final = re.compile(
-    r"add\W?auth"  # wherever it stands, for blocks are pasted, and lines joined
-    r"|\b(?:digest|sasl|auth)[\s:]+\S+:\S"  # a command that was misspelt, an ACL, a flag of `zkstore shell`
+    r"add\W?auth"  # anywhere in the line, because pasted lines may be joined
+    r"|\b(?:digest|sasl|auth)[\s:]+\S+:\S"  # after a misspelt command, in an ACL, or in a flag
     r"|passw|passphrase|pasword|secret|token|credential",
     re.IGNORECASE,
 )
@@ -105,28 +105,28 @@ _ENTRY: Final = re.compile(rb"(?:^\#[^\n]*\n)?(?:^\+[^\n]*(?:\n|\Z))+", re.MULTI
 
 
 def holds_secret(line: str) -> bool:
-    """Whether a password may stand in what was typed. A false alarm only costs typing the line again."""
+    """Return whether a line may contain a password. A false positive only means that the line is not saved."""
     if _SECRET.search(line):
         return True
     name = next(iter(split(line)), "").lower()
     is_command = name in map(str.lower, COMMANDS)
-    return not is_command and bool(difflib.get_close_matches(name, ["addauth"], cutoff=_ALIKE))
+    return not is_command and bool(difflib.get_close_matches(name, ["addauth"], cutoff=_SIMILARITY_CUTOFF))
 
 
 def open_history() -> tuple[History, str]:
-    """Lines of earlier runs, only this run's where none can be kept; and what there is to say of it.
+    """Open the history file, or fall back to an in-memory history. Also return a notice for the user, or "".
 
-    An earlier version kept passwords, too: they are taken out.
+    Earlier versions saved lines with passwords, so those lines are removed from the file.
     """
     try:
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "zkstore"
         path = state / "shell_history"
         state.mkdir(parents=True, exist_ok=True)
         path.touch(mode=0o600)
-        with suppress(PermissionError):  # it belongs to another user, but is writable
+        with suppress(PermissionError):  # The file may belong to another user, yet be writable.
             path.chmod(0o600)
         count = _purge(path)
-    except (OSError, RuntimeError):  # the latter for a user without a home
+    except (OSError, RuntimeError):  # RuntimeError: the user has no home directory.
         return InMemoryHistory(), ""
     notice = f"{path}: removed {count} line{'s' * (count > 1)} with a password that an earlier version had saved"
     return _History(path), notice if count else ""
@@ -134,18 +134,18 @@ def open_history() -> tuple[History, str]:
 
 class _History(FileHistory):
     def store_string(self, string: str) -> None:
-        """What is left out can still be called back until the shell ends."""
+        """Save a line unless it may contain a password. Either way, it can be recalled until the shell exits."""
         if not holds_secret(string):
             super().store_string(string)
 
 
 def _purge(path: Path) -> int:
-    """Take entries with passwords out of a file of prompt_toolkit's; how many those were."""
+    """Remove the entries with passwords from a prompt_toolkit history file, and return their number."""
     content = path.read_bytes()
     count = 0
 
     def kept(entry: re.Match[bytes]) -> bytes:
-        """What stays of an entry: all or nothing."""
+        """Return the entry unchanged, or b"" if it may contain a password."""
         nonlocal count
         text = "\n".join(line[1:] for line in entry[0].decode("utf-8", "replace").split("\n") if line.startswith("+"))
         if not holds_secret(text):

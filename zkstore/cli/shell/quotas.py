@@ -1,6 +1,6 @@
-"""Commands on quotas: limits kept as text in znodes below /zookeeper/quota, where the servers look for them.
+"""The shell's quota commands. Servers read the limits as text from znodes below /zookeeper/quota.
 
-The text, as servers and other shells write it: `count=2,bytes=3=;byteHardLimit=-1;countHardLimit=-1`; -1 is no limit.
+The format is ZooKeeper's: `count=2,bytes=3=;byteHardLimit=-1;countHardLimit=-1`, where -1 means no limit.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _NO_LIMIT: Final = -1
 
 
 class QuotaLimits(NamedTuple):
-    """The four limits of a subtree; soft ones only make the server warn."""
+    """The four limits of a subtree. Exceeding a soft limit only makes the server log a warning."""
 
     soft_count: int = _NO_LIMIT
     soft_bytes: int = _NO_LIMIT
@@ -34,19 +34,19 @@ class QuotaLimits(NamedTuple):
 
     @classmethod
     def parse(cls, data: bytes | None) -> QuotaLimits:
-        """Read the text form; what is missing or no number means no limit."""
+        """Parse the text format. A missing or non-numeric value means no limit."""
         numbers = _numbers(data)
         names = ("count", "bytes", "byteHardLimit", "countHardLimit")
         return cls(*(numbers.get(name, _NO_LIMIT) for name in names))
 
     def encode(self) -> bytes:
-        """The text form."""
+        """Return the text format."""
         soft = f"count={self.soft_count},bytes={self.soft_bytes}"
         return f"{soft}=;byteHardLimit={self.hard_bytes};countHardLimit={self.hard_count}".encode()
 
 
 def _numbers(data: bytes | None) -> dict[str, int]:
-    """The numbers in a znode of limits or of statistics (`count=3,bytes=5`), by name."""
+    """Parse the data of a limits or stats znode, such as `count=3,bytes=5`, into numbers by name."""
     numbers = {}
     for part in (data or b"").decode("utf-8", "replace").replace(";", ",").split(","):
         name, _, number = part.strip("=").partition("=")
@@ -112,7 +112,7 @@ def _one_limit(line: CommandLine) -> tuple[str, int]:
 
 
 async def _refuse_nesting(client: Operations, path: str) -> None:
-    """A quota stands alone between the root and the leaves."""
+    """Raise ClientError if an ancestor or a descendant of `path` has a quota. Quotas cannot be nested."""
     parent = path
     while parent.count("/") > 1:
         parent = parent.rpartition("/")[0]

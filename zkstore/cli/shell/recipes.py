@@ -1,4 +1,4 @@
-"""The commands `locks` and `services`: search a subtree for the shapes that `client.recipes.shapes` knows."""
+"""The shell's `locks` and `services` commands, which search a subtree for the layouts in `client.recipes.shapes`."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ _PADDED_MAX: Final = 40
 _DEPTH_MAX: Final = 100
 
 
-class _Fetched:
-    """`VisibleZnodes` that note what is asked for and missing, so that `fetch` can ask for many at once."""
+class _ZnodeCache:
+    """A caching `VisibleZnodes`. It records cache misses, so that `fetch` can load them in batches."""
 
     def __init__(self, client: Operations) -> None:
         self._client = client
         self.listings: dict[str, list[str] | None] = {}
         self.closed: list[str] = []
         self._znodes: dict[str, tuple[bytes | None, Stat] | None] = {}
-        self._asked: set[str] = set()
+        self._requested: set[str] = set()
         self._to_list: set[str] = set()
         self._to_read: set[str] = set()
         self.misses = 0
@@ -55,7 +55,7 @@ class _Fetched:
         return self.listings.get(path)
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
-        lacking = set(paths) - self._asked
+        lacking = set(paths) - self._requested
         self._to_read |= lacking
         self.misses += len(lacking)
         return {path: self._znodes[path] for path in paths if path in self._znodes}
@@ -66,7 +66,7 @@ class _Fetched:
 
     async def fetch(self) -> None:
         await self.list(sorted(self._to_list))
-        # The client has no public way to have many reads under way without an event loop.
+        # The client has no public API for pipelining reads without an event loop.
         carrier, chroot = self._client._carrier, self._client._chroot
         for some in in_parts(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
             bodies = (PathWatchRequest(chroot.to_server(path), False).encode() for path in some)
@@ -80,12 +80,12 @@ class _Fetched:
                     self._znodes[path] = None
                 elif reply.code != NoNodeError.code:
                     raise error_for(reply.code, path)
-        self._asked |= self._to_read
+        self._requested |= self._to_read
         self._to_list, self._to_read = set(), set()
 
 
-async def _walk(source: _Fetched, top: str, limit: int) -> bool:
-    """List the znodes below `top` level by level; return whether `limit` has cut that short."""
+async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
+    """List the znodes below `top` breadth first. Return whether the search stopped at `limit`."""
     level, left = [top], limit - 1
     while level:
         below: list[str] = []
@@ -100,14 +100,14 @@ async def _walk(source: _Fetched, top: str, limit: int) -> bool:
     return False
 
 
-async def _recognise(source: _Fetched, look: Callable[[str, VisibleZnodes], Use | None]) -> list[Use]:
+async def _recognise(source: _ZnodeCache, recognise: Callable[[str, VisibleZnodes], Use | None]) -> list[Use]:
     uses: dict[str, Use] = {}
     paths = [path for path, names in source.listings.items() if names]
     while paths:
         again = []
         for path in paths:
             misses = source.misses
-            use = look(path, source)
+            use = recognise(path, source)
             if source.misses > misses:
                 again.append(path)
             elif use is not None:
@@ -122,7 +122,7 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     top, limit = check_path(line.word(0, "/")), line.number("--limit", SEARCHED_MAX)
     if limit < 1:
         raise UsageError("--limit takes a number greater than zero")
-    source = _Fetched(shell.client)
+    source = _ZnodeCache(shell.client)
     source.listings[top] = sorted(await shell.client.children(top))
     is_cut = await _walk(source, top, limit)
     closed = list(source.closed)
@@ -131,7 +131,9 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     if is_cut:
         notices.append(f"The search stopped after {counted(limit, 'znode')}. Give a deeper path or a higher --limit.")
     if closed:
-        notices.append(f"It skipped {counted(len(closed), 'znode')} closed to you, such as {on_a_line(closed[0])}.")
+        notices.append(
+            f"It skipped {counted(len(closed), 'znode')} that you may not read, such as {on_a_line(closed[0])}."
+        )
     rows = None if "--all" in line.flags else SHOWN_MAX
     blocks = ("\n".join(_lines(use, rows)) for use in uses)
     value = {what: [_use_value(use) for use in uses], "is_cut": is_cut, "closed": closed}
@@ -139,7 +141,7 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
 
 
 def _lines(use: Use, rows: int | None) -> Iterator[str]:
-    """Names are always escaped, also in a pipe, because a line break in one would forge a row."""
+    """Yield the table for one lock or service. Names are escaped even in a pipe: a line break could forge a row."""
     yield on_a_line(f"{use.path}: {use.recipe} ({use.style}); {use.summary}")
     is_service = use.participants[0].instance is not None
     head = ["STATE", "ADDRESS" if is_service else "NAME", "SESSION", "SINCE", "DETAILS" if is_service else "FENCE"]
@@ -154,7 +156,7 @@ def _lines(use: Use, rows: int | None) -> Iterator[str]:
 def _cells(each: Participant) -> list[str]:
     state, stat = f"{each.state} ({each.mode})" if each.mode else each.state, each.stat
     if stat is None:
-        return [state, "(closed to you)", "-", "-", "-"]
+        return [state, "(no permission)", "-", "-", "-"]
     session = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
     last = str(stat.czxid) if each.instance is None else each.details
     return [state, each.name or "-", session, text.local_time(stat.ctime_ms), last]
@@ -188,7 +190,7 @@ def _participant_value(each: Participant) -> dict[str, object]:
 
 
 def _fit_for_json(value: object, depth: int) -> object:
-    """Python's parser takes NaN, which is not JSON, and nesting that is too deep to print. Both become null."""
+    """Replace NaN, infinities and too deeply nested values with None. Python parses them, but they cannot be output."""
     if isinstance(value, dict):
         return {key: _fit_for_json(each, depth - 1) for key, each in value.items()} if depth else None
     if isinstance(value, list):

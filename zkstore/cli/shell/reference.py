@@ -1,4 +1,4 @@
-"""What each command does, in the words of `help`: one line for the list, and a page for each with an example."""
+"""The texts of the shell's `help` command: a summary, the options and an example for each command."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from zkstore.cli.shell.syntax import Command
 
-_USAGE_WIDTH: Final = 34  # a longer one has what the command does on a line of its own: all fits into 80 columns
+_USAGE_WIDTH: Final = 34  # A longer usage pushes its summary to the next line, so that the list fits in 80 columns.
 _HELP_FLAGS: Final = frozenset({"-h", "--help"})
 
-_AT: Final = {"--at": "read the past: give a zxid, a time, or how long ago; the server must keep history"}
+_AT: Final = {"--at": "read from history: give a zxid, a time, or how long ago; the server must keep history"}
 _VERSION: Final = {"-v": "only if the znode has this version, as `stat` shows it"}
 _STAT: Final = {"-s": "also show the znode's Stat"}
 _WATCH: Final = {"-w": "watch for the next change"}
@@ -24,12 +24,12 @@ _SEARCH: Final = {
 
 
 class HelpPage(NamedTuple):
-    """What there is to say of one command.
+    """The help for one command.
 
     Attributes:
         summary: what it does, in a few words.
-        example: a line that works as it stands, but for its paths.
-        options: what each of them is for.
+        example: a command line that works as written, given that its paths exist.
+        options: the description of each option.
     """
 
     summary: str
@@ -154,7 +154,7 @@ PAGES: Final[Mapping[str, HelpPage]] = {
 
 
 def overview(commands: Mapping[str, Command]) -> str:
-    """Every command with its syntax and what it does."""
+    """Return the list of all commands, with their usage and summary."""
     lines = ["zkstore shell -server host:port cmd args"]
     for name, command in sorted(commands.items()):
         usage, summary = _usage(command), PAGES[name].summary
@@ -167,7 +167,7 @@ def overview(commands: Mapping[str, Command]) -> str:
 
 
 def explanation(command: Command) -> str:
-    """The page of one command."""
+    """Return the help text of one command."""
     page = PAGES[command.name]
     width = max(map(len, page.options), default=0)
     options = [f"\t{option:<{width}}  {what}" for option, what in page.options.items()]
@@ -175,12 +175,12 @@ def explanation(command: Command) -> str:
 
 
 def explanation_value(command: Command) -> dict[str, object]:
-    """The same as a JSON value."""
+    """Return the help of one command as a JSON value."""
     return {"name": command.name, "usage": _usage(command), **PAGES[command.name]._asdict()}
 
 
 def is_asked(arguments: list[str]) -> bool:
-    """Whether a command's arguments ask how it is used."""
+    """Return whether a command's arguments include -h or --help."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
     return not _HELP_FLAGS.isdisjoint(arguments[:end])
 

@@ -1,4 +1,4 @@
-"""What a command works with: a client that asks, and the output. Nothing here waits, so it does without trio."""
+"""The state that shell commands work with: settings, client and output. This module does not import trio."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 HISTORY_LINES: Final = 11
 
 INTERRUPTED: Final = 130
-"""The status of a command that Ctrl-C ended, by the custom of shells."""
+"""The exit status after Ctrl-C: 128 + SIGINT, as in other shells."""
 
 
 class Settings:
-    """What the command line decided."""
+    """The shell's command-line options."""
 
     def __init__(
         self,
@@ -47,10 +47,10 @@ class Settings:
 
 
 class Shell:
-    """One run of the shell. By itself it is for a single command; a `LiveShell` goes on.
+    """The state of one run of the shell. This base class serves a single command; `LiveShell` serves many.
 
     Attributes:
-        watch: receives the events of all watches that commands leave; None for a single command.
+        watch: receives the events of all watches that commands set. It is None for a single command.
     """
 
     def __init__(self, settings: Settings, client: Operations | None = None) -> None:
@@ -64,20 +64,20 @@ class Shell:
 
     @property
     def client(self) -> Operations:
-        """The client; ClientError while there is none."""
+        """The client. Raises ClientError if the shell is not connected."""
         if self._client is None:
             raise ClientError("Not connected")
         return self._client
 
     @property
     def is_open(self) -> bool:
-        """There is a client, whether or not a server answers just now."""
+        """Whether the shell has a client, even if that client is disconnected at the moment."""
         return self._client is not None
 
     # --- output -------------------------------------------------------------------------------------
 
     def print_result(self, result: CommandResult) -> None:
-        """Print what a command has to say, after the events that came before its answer."""
+        """Print a command's result, after any events that arrived before its reply."""
         self.print_waiting_events()
         if result.notice:
             terminal.complain(result.notice)
@@ -87,21 +87,21 @@ class Shell:
             terminal.say(result.text)
 
     def print_value(self, value: object) -> None:
-        """One line of JSON."""
+        """Print a value as one line of JSON."""
         terminal.say_value(value)
 
     def print_error(self, message: str) -> None:
-        """One line on stderr, or several."""
+        """Print a message of one or more lines on stderr."""
         self.print_waiting_events()
         for line in message.split("\n"):
             terminal.complain(line)
 
     def print_event(self, event: WatchEvent) -> None:
-        """One watch event."""
+        """Print one watch event."""
         if self.settings.as_json:
             self.print_value(text.event_value(event))
         else:
             terminal.say(text.event_text(event))
 
     def print_waiting_events(self) -> None:
-        """Print the events that have arrived; here there are none."""
+        """Print the events that have arrived. A single-command shell has none."""

@@ -1,6 +1,6 @@
-"""How a line becomes a command's arguments: words and quotes, options and paths, ACLs; the rules are zkCli's.
+"""Parses shell command lines by zkCli.sh's rules: words, quotes, options, paths and ACLs.
 
-Options may stand anywhere among the words. Whatever does not fit is a `UsageError`, whose text is for people.
+Options may appear anywhere among the words. Invalid input raises `UsageError`, whose message is shown to the user.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from zkstore.model.escaping import on_a_line
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-# A quote counts at the beginning of a word only, and there is no escape character.
+# A quote is special only at the beginning of a word, and there is no escape character.
 _WORD: Final = re.compile(r"""\s*(?:"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<plain>[^\s"']\S*))""")
 
 _BLANK: Final = re.compile(r"\s")
@@ -26,23 +26,23 @@ _BLANK: Final = re.compile(r"\s")
 _COMMENT: Final = "#"
 
 _NUMBER: Final = re.compile(r"-\d+(\.\d+)?")
-_WHOLE: Final = re.compile(r"[+-]?[0-9]{1,4000}")
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,4000}")
 
-_LAST_WORDS: Final = {"-w": re.compile("watch|true|1", re.IGNORECASE), "-v": re.compile(r"-?\d+")}
-_BETWEEN_ACLS: Final = r"(?<!\\),(?!\s*[\w.]+\s*=)"
-"""Within a certificate's subject a name and an equals sign follow a comma, and no scheme has one."""
+_LEGACY_ARGUMENTS: Final = {"-w": re.compile("watch|true|1", re.IGNORECASE), "-v": re.compile(r"-?\d+")}
+_ACL_SEPARATOR: Final = r"(?<!\\),(?!\s*[\w.]+\s*=)"
+"""A comma that separates ACL entries. One followed by `name=` belongs to a certificate's subject instead."""
 
 _PERMS: Final = {"r": 1, "w": 2, "c": 4, "d": 8, "a": 16}
 
 
 class UsageError(ZkStoreError):
-    """A command line that makes no sense."""
+    """An invalid command line."""
 
 
 class CommandLine(NamedTuple):
-    """A command's arguments: which flags were given, the values of options, and the words that remain.
+    """A command's parsed arguments: its flags, its option values, and its positional words.
 
-    `note` says how they were understood, if the user should know.
+    `note` tells the user how a legacy argument was interpreted, and is usually empty.
     """
 
     flags: frozenset[str]
@@ -51,11 +51,11 @@ class CommandLine(NamedTuple):
     note: str = ""
 
     def number(self, option: str, default: int, bits: int = 32) -> int:
-        """An option's value as an integer of so many bits, as servers take it."""
+        """Return an option's value as a signed integer that fits in `bits` bits. Raises UsageError."""
         text = self.values.get(option)
         if text is None:
             return default
-        if not _WHOLE.fullmatch(text):
+        if not _INTEGER.fullmatch(text):
             raise UsageError(f"{option} takes a number, not {text!r}")
         number, most = int(text), (1 << bits - 1) - 1
         if not -most - 1 <= number <= most:
@@ -63,22 +63,22 @@ class CommandLine(NamedTuple):
         return number
 
     def word(self, index: int, default: str = "") -> str:
-        """The word at `index`, or `default`."""
+        """Return the word at `index`, or `default`."""
         return self.words[index] if index < len(self.words) else default
 
 
 class Command(NamedTuple):
-    """One command of the shell.
+    """The definition of one shell command.
 
     Attributes:
-        usage: what follows the name, as `help` shows it.
-        flags, valued: options without and with a value, such as "-s".
-        listed: options with a value that may be given several times; their values are joined by commas.
-        least, most: how many words it takes beside its options.
-        raw: which of these may be bytes that are no text; all others are UTF-8 for the server.
-        last: the option that one more word stands for, as in scripts for older shells: `get /a watch`, `delete /a 3`.
-        needs_connection: False for commands that make sense without a server.
-        needs_live_shell: True for those that `run` with nothing less; any `Shell` will do for the others.
+        usage: the syntax after the name, as `help` shows it.
+        flags, value_options: the options without and with a value, such as "-s".
+        list_options: options with a value that may be repeated; their values are joined with commas.
+        min_words, max_words: how many positional words it takes.
+        binary_word: the index of the word that may hold arbitrary bytes. All others must be UTF-8.
+        legacy_option: the option that an extra last word stands for in old scripts: `get /a watch`, `delete /a 3`.
+        needs_connection: False for commands that work without a server.
+        needs_live_shell: True if `run` needs a `LiveShell`, and not just any `Shell`.
     """
 
     name: str
@@ -95,11 +95,11 @@ class Command(NamedTuple):
     needs_live_shell: bool = False
 
     def parse(self, arguments: list[str]) -> CommandLine:
-        """Sort the words after the command's name. Raises UsageError."""
+        """Parse the words after the command's name. Raises UsageError."""
         flags: set[str] = set()
         values: dict[str, str] = {}
         words: list[str] = []
-        rest = arguments[::-1]  # the next one is the last
+        rest = arguments[::-1]  # a stack, with the next argument on top
         while rest:
             argument = rest.pop()
             if argument == "--":
@@ -114,11 +114,15 @@ class Command(NamedTuple):
                 is_further = argument in self.listed and argument in values
                 values[argument] = f"{values[argument]},{value}" if is_further else value
             elif argument.startswith("-") and len(argument) > 1 and not _NUMBER.fullmatch(argument):
-                rest += reversed(self._taken_apart(argument))
+                rest += reversed(self._split_options(argument))
             else:
                 words.append(argument)
         note = ""
-        if len(words) == self.most + 1 and (pattern := _LAST_WORDS.get(self.last)) and pattern.fullmatch(words[-1]):
+        if (
+            len(words) == self.most + 1
+            and (pattern := _LEGACY_ARGUMENTS.get(self.last))
+            and pattern.fullmatch(words[-1])
+        ):
             word = words.pop()
             if self.last in self.flags:
                 flags.add(self.last)
@@ -136,8 +140,8 @@ class Command(NamedTuple):
                 raise UsageError(f"{on_a_line(word)} is not UTF-8; only a znode's data may be other bytes")
         return CommandLine(frozenset(flags), values, tuple(words), note)
 
-    def _taken_apart(self, argument: str) -> list[str]:
-        """Options written as one word, each by itself: `-sR`, `-sv2`, `-v=2`. Raises UsageError."""
+    def _split_options(self, argument: str) -> list[str]:
+        """Split combined options, such as `-sR`, `-sv2` or `-v=2`, into separate words. Raises UsageError."""
         name, equals, value = argument.partition("=")
         if equals and name in (*self.valued, *self.listed):
             return [name, value]
@@ -152,27 +156,27 @@ class Command(NamedTuple):
 
 
 def split(line: str) -> list[str]:
-    """The words of a line; quotes, single or double, keep spaces together and disappear. A comment has none."""
+    """Split a line into words. Single or double quotes group words and are removed. A comment has no words."""
     if is_comment(line):
         return []
     return [match["double"] or match["single"] or match["plain"] or "" for match in _WORD.finditer(line)]
 
 
 def is_comment(line: str) -> bool:
-    """Whether a line is for people only."""
+    """Return whether a line is a comment."""
     return line.lstrip().startswith(_COMMENT)
 
 
 def quote_left_open(line: str, quote: str = "") -> str:
-    """The quote that is open at the end of a line, "" for none; `quote` is the one that was open at its beginning."""
+    """Return the quote that is open at the end of a line, or "". `quote` is the one open at its beginning."""
     at = line.find(quote) + 1 if quote else 0
     if quote and not at:
         return quote
-    return line[_end_of_words(line, at) :].lstrip()[:1]  # what is no word is a quote without a second one
+    return line[_end_of_words(line, at) :].lstrip()[:1]  # Anything left after the words starts with an unclosed quote.
 
 
 def unfinished_word(line: str) -> tuple[str, str, str]:
-    """What stands before the last word of a line, the quote that is open there or "", and the word so far."""
+    """Split a line for completion into the text before its last word, the open quote or "", and the partial word."""
     end = _end_of_words(line)
     if rest := line[end:].lstrip():
         return line[:end], rest[0], rest[1:]
@@ -181,7 +185,7 @@ def unfinished_word(line: str) -> tuple[str, str, str]:
 
 
 def quoted(word: str, quote: str = "") -> str:
-    """A word as `split` reads it back: in quotes if it has blanks, or `quote` is there already; "" if none will do."""
+    """Quote a word for `split` if it has spaces or `quote` is already open. Return "" if it cannot be quoted."""
     if not quote and not _BLANK.search(word):
         return word
     return next((f"{each}{word}{each}" for each in (quote, '"', "'") if each and each not in word), "")
@@ -202,12 +206,12 @@ def _is_text(word: str) -> bool:
 
 
 def data_of(word: str) -> bytes:
-    """A word as the bytes that it was."""
+    """Return a word's original bytes."""
     return word.encode("utf-8", "surrogateescape")
 
 
 def check_path(path: str) -> str:
-    """`path`, if it is one that a server could know; UsageError with zkCli's words otherwise."""
+    """Return `path` if it is a valid znode path. Otherwise raise UsageError, with zkCli.sh's message."""
     if not path.startswith("/"):
         raise UsageError("Path must start with / character")
     if path != "/" and path.endswith("/"):
@@ -218,13 +222,13 @@ def check_path(path: str) -> str:
 
 
 def parse_acl(text: str) -> tuple[Acl, ...]:
-    """`scheme:id:perms,...`, where the id may hold colons and perms are letters of cdrwa; a certificate's subject has
-    commas, too.
+    """Parse `scheme:id:perms,...`, where perms are letters of cdrwa.
 
-    A comma at the end means nothing: scripts that put entries together leave one.
+    An id may contain colons, and a certificate's subject may contain commas. A trailing comma is ignored, because
+    scripts that concatenate entries often leave one.
     """
     entries = []
-    for part in re.split(_BETWEEN_ACLS, text.rstrip(",")):
+    for part in re.split(_ACL_SEPARATOR, text.rstrip(",")):
         scheme, first, rest = part.strip().partition(":")
         identity, second, perms = rest.rpartition(":")
         if not (first and second):

@@ -1,4 +1,4 @@
-"""What the shell prints, as text in zkCli's form and as values for --json."""
+"""Formats the shell's output, as text in zkCli.sh's format and as values for --json."""
 
 from __future__ import annotations
 
@@ -83,12 +83,18 @@ _STATES: Final = {
 _PERM_LETTERS: Final = (("c", 4), ("d", 8), ("r", 1), ("w", 2), ("a", 16))
 
 
-# --- errors ---------------------------------------------------------------------------------------------
+# --- results and errors ---------------------------------------------------------------------------------
 
 
 class CommandResult(NamedTuple):
-    """What a command has to say: `text` for stdout (None for no line at all), `notice` for stderr, and `value` for
-    programs (--json). `failure` is what is missing of it, for stderr, too; then the command has failed."""
+    """The output of a command.
+
+    Attributes:
+        text: printed on stdout; None prints no line at all.
+        value: printed instead of `text` with --json.
+        notice: printed on stderr before the result.
+        failure: says why the result is incomplete. If set, it is printed on stderr and the command fails.
+    """
 
     text: str | None = None
     value: object = None
@@ -97,7 +103,7 @@ class CommandResult(NamedTuple):
 
 
 def error_line(error: ZkStoreError) -> str:
-    """One line for stderr."""
+    """Format an error as one line for stderr."""
     if type(error) in _ERRORS and isinstance(error, RequestError):
         return _ERRORS[type(error)].format(on_a_line(error.path or "null", sys.stderr))
     if isinstance(error, RequestError) and not isinstance(error, TicketError):
@@ -113,20 +119,20 @@ def error_line(error: ZkStoreError) -> str:
 
 
 def java_date(time_ms: int) -> str:
-    """A time as Java's Date prints it, in the local time zone: Tue Mar 26 16:50:58 UTC 2019."""
-    import datetime  # Only a znode's Stat has times.
+    """Format a time as Java's Date does, in the local time zone: Tue Mar 26 16:50:58 UTC 2019."""
+    import datetime  # Imported here because only commands that print a Stat need it.
 
     moment = datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).astimezone()
     return moment.strftime("%a %b %d %H:%M:%S %Z %Y")
 
 
 def local_time(time_ms: int) -> str:
-    """A time for a table, in the local time zone: 2019-03-26 16:50:58."""
+    """Format a time for a table, in the local time zone: 2019-03-26 16:50:58."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_ms // 1000))
 
 
 def stat_block(stat: Stat) -> str:
-    """The eleven fields, one a line."""
+    """Format a Stat with one field per line."""
     return "\n".join(
         (
             f"cZxid = {hex_text(stat.czxid)}",
@@ -145,7 +151,7 @@ def stat_block(stat: Stat) -> str:
 
 
 def stat_value(stat: Stat) -> dict[str, int]:
-    """The eleven fields under their wire names; times in ms since 1970 UTC."""
+    """Convert a Stat to a JSON object with the protocol's field names. Times are Unix milliseconds."""
     return {
         "czxid": stat.czxid,
         "mzxid": stat.mzxid,
@@ -162,29 +168,29 @@ def stat_value(stat: Stat) -> dict[str, int]:
 
 
 def perm_letters(perms: int) -> str:
-    """Permissions as letters, in zkCli's order."""
+    """Format permissions as letters, in zkCli.sh's order."""
     return "".join(letter for letter, bit in _PERM_LETTERS if perms & bit)
 
 
 def acl_lines(acl: tuple[Acl, ...]) -> str:
-    """Two lines for each entry."""
+    """Format an ACL with two lines per entry."""
     return "\n".join(
         f"'{on_a_line(entry.scheme)},'{on_a_line(entry.id)}\n: {perm_letters(entry.perms)}" for entry in acl
     )
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
-    """Entries as objects."""
+    """Convert an ACL to a list of JSON objects."""
     return [{"scheme": entry.scheme, "id": entry.id, "perms": perm_letters(entry.perms)} for entry in acl]
 
 
 def data_text(data: bytes | None) -> str:
-    """Data as text; null is the word null. What is no text comes back by `surrogateescape`."""
+    """Decode data for printing, with None as "null". Bytes that are not UTF-8 survive through `surrogateescape`."""
     return "null" if data is None else data.decode("utf-8", "surrogateescape")
 
 
 def data_value(data: bytes | None) -> dict[str, str | None]:
-    """Data as text where it is text, else as base64."""
+    """Convert data to a JSON object: `data` if it is UTF-8, otherwise `data_base64`."""
     if data is None:
         return {"data": None}
     try:
@@ -194,7 +200,7 @@ def data_value(data: bytes | None) -> dict[str, str | None]:
 
 
 def hex_table(data: bytes) -> str:
-    """Sixteen bytes a line between rulers, with the printable characters beside them; "" for no data."""
+    """Return a hex dump in zkCli.sh's format, or "" for empty data."""
     if not data:
         return ""
     ruler = f"+--------+{'-' * 49}+{'-' * 16}+"
@@ -212,22 +218,22 @@ def hex_table(data: bytes) -> str:
 
 
 def event_text(event: WatchEvent) -> str:
-    """A watch event as a block: empty line, heading, empty line, the event."""
+    """Format a watch event as zkCli.sh's WATCHER block."""
     return _block("SyncConnected", _EVENTS[event.type], event.path, event.zxid)
 
 
 def event_value(event: WatchEvent) -> dict[str, object]:
-    """A watch event as an object."""
+    """Convert a watch event to a JSON object."""
     return {"type": _EVENTS[event.type], "path": event.path, "zxid": event.zxid}
 
 
 def state_text(state: SessionState) -> str:
-    """A session's change of state as a block; "" for states that zkCli has no event for."""
+    """Format a session state change as a WATCHER block, or return "" if zkCli.sh has no event for it."""
     return _block(_STATES[state], "None", "null", -1) if state in _STATES else ""
 
 
 def state_name(state: SessionState) -> str:
-    """A session's state as the prompt shows it."""
+    """Return a session state's name for the prompt."""
     if state is SessionState.CONNECTED_READ_ONLY:
         return "CONNECTEDREADONLY"
     return "CONNECTING" if state is SessionState.SUSPENDED else state.name
@@ -241,9 +247,9 @@ def _block(state: str, kind: str, path: str, zxid: int) -> str:
 
 
 def tree_lines(name: str, tree: DrawnTree) -> Iterator[str]:
-    """A subtree drawn with lines, one znode each."""
+    """Draw a subtree, with one line per znode."""
     yield on_a_line(name)
-    levels = [("", list(tree.items())[::-1])]  # each with its indent, and the children that are still to be drawn
+    levels = [("", list(tree.items())[::-1])]  # each level's indent and its remaining children
     while levels:
         indent, rest = levels[-1]
         if not rest:

@@ -1,4 +1,4 @@
-"""Commands on watches. Those that leave one, or wait for events, need a shell that goes on."""
+"""The shell's watch commands. Those that set, remove or wait for a watch need a `LiveShell`."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ async def _removewatches(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
-    """Print events until interrupted; a Watch of its own, so that `printwatches off` does not silence it."""
+    """Print events until interrupted. This uses a separate Watch, so that `printwatches off` does not silence it."""
     mode = AddWatchMode.PERSISTENT_RECURSIVE if "-R" in line.flags else AddWatchMode.PERSISTENT
     path = check_path(line.word(0))
     if past.FROM in line.values:
         await past.watch(shell, line, path)
         return CommandResult()
-    from zkstore.client import Watch  # with trio, which the other commands do without
+    from zkstore.client import Watch  # Imports trio, which most commands avoid.
 
     with Watch() as watch:
         await shell.client.add_watch(path, mode, watch=watch)
@@ -58,11 +58,11 @@ async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 async def _printwatches(shell: Shell, line: CommandLine) -> CommandResult:
-    wish = line.word(0)
-    if wish not in ("", "on", "off"):
+    setting = line.word(0)
+    if setting not in ("", "on", "off"):
         raise UsageError("printwatches on|off")
-    if wish:
-        shell.prints_watches = wish == "on"
+    if setting:
+        shell.prints_watches = setting == "on"
         return CommandResult()
     return CommandResult(f"printwatches is {'on' if shell.prints_watches else 'off'}", shell.prints_watches)
 

@@ -1,4 +1,4 @@
-"""Commands on znodes: create, read, write and delete them, alone and with all below."""
+"""The shell's commands that create, read, write and delete znodes and subtrees."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from zkstore.model.acl import OPEN_ACL
 
 DELETES_PER_TRANSACTION: Final = 1000
 LISTS_AT_ONCE: Final = 100
-"""A server far away answers as many in the time of one."""
+"""How many listings are pipelined, so that they share one round trip to a distant server."""
 
 
 def join(parent: str, name: str) -> str:
-    """The path of a child."""
+    """Return the path of a child."""
     return f"/{name}" if parent == "/" else f"{parent}/{name}"
 
 
@@ -72,7 +72,7 @@ async def _set(shell: Shell, line: CommandLine) -> CommandResult:
     data = data_of(line.word(1))
     if "-b" in line.flags:
         try:
-            # zkCli takes it without the signs that fill the end up, too.
+            # Like zkCli.sh, accept base64 without padding.
             data = base64.b64decode(data if b"=" in data else data + b"=" * (-len(data) % 4), validate=True)
         except binascii.Error as error:
             raise UsageError(f"the data is not base64: {error}") from None
@@ -110,11 +110,11 @@ async def _ls(shell: Shell, line: CommandLine) -> CommandResult:
 async def subtree(
     client: Operations, path: str, *, watch: EventReceiver | None = None, closed: list[str] | None = None
 ) -> list[str]:
-    """A znode and all below it in zkCli's order: all children of a znode before any of their children.
+    """Return the paths of a subtree in zkCli.sh's order: all children of a znode before any of their children.
 
-    `watch` hears once of each of them, when a child comes or goes or it is deleted itself. What vanishes meanwhile is
-    left out where that is noticed. Raises NoNodeError if `path` itself is not there, and NoAuthError for a znode whose
-    children may not be read; but those below `path` are added to `closed` where it is given.
+    If `watch` is given, it is set as a one-time child watch on each znode. Znodes that are deleted during the walk may
+    be left out. Raises NoNodeError if `path` does not exist, and NoAuthError if a znode's children may not be listed.
+    If `closed` is given, such znodes below `path` are appended to it instead.
     """
     below: dict[str, list[str]] = {}
     level = {path: await client.children(path, watch=watch)}
@@ -134,7 +134,7 @@ async def subtree(
 async def children_of_each(
     client: Operations, paths: list[str], *, watch: EventReceiver | None = None, closed: list[str] | None
 ) -> dict[str, list[str]]:
-    """The names of the children of each that is still there; `closed` as `subtree` has it."""
+    """Return the child names of each path that still exists. See `subtree` for `closed`."""
     by_parent: dict[str, list[str]] = {}
     for some in in_parts(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
         for path, names in zip(some, await client.children_of(some, watch=watch), strict=True):
@@ -161,7 +161,7 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
     if batch < 1:
         raise UsageError("-b takes a number greater than zero")
     paths = await subtree(shell.client, check_path(line.word(0)))
-    paths.reverse()  # children stand before their parents now
+    paths.reverse()  # Children now precede their parents.
     for some in in_parts(paths, lambda path: len(path.encode()), batch):
         transaction = shell.client.transaction()
         for path in some:
@@ -169,7 +169,7 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
         try:
             try:
                 await transaction.commit()
-            except NoNodeError:  # one has gone by itself, as ephemerals do, and none of the others was deleted
+            except NoNodeError:  # One znode is already gone, perhaps an ephemeral, so the whole multi failed.
                 for path in some:
                     with suppress(NoNodeError):
                         await shell.client.delete(path)

@@ -1,9 +1,9 @@
-"""`zkstore takeover`: put zkstore's servers in the place of a running Apache ZooKeeper ensemble.
+"""`zkstore takeover`: replaces a running Apache ZooKeeper ensemble with zkstore servers.
 
-`zkstore.takeover.takeover` decides what happens when. This package has the arguments and the output, gives the orders
-to the new servers, and stops and ends the processes on the old machines.
+`zkstore.takeover.takeover` is the state machine that decides each step. This package does the I/O: it parses the
+arguments, sends commands to the new servers, and suspends and kills the processes on the old machines.
 
-Read in this order: `program`, `plan`, `course`, `old_machines`, `shell_lines`.
+Read it in this order: `program`, `plan`, `driver`, `old_machines`, `remote_script`.
 """
 
 from zkstore.cli.takeover.program import main

@@ -1,4 +1,4 @@
-"""Carries out the actions of `zkstore.takeover.takeover` at the new servers and on the old machines."""
+"""Executes the actions of the `zkstore.takeover.takeover` state machine on the new servers and the old machines."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ from zkstore.takeover.takeover import (
     TellServer,
 )
 
-_ASK_EVERY_S: Final = 0.01
-_TELL_S: Final = 5.0
+_POLL_INTERVAL_S: Final = 0.01
+_COMMAND_TIMEOUT_S: Final = 5.0
 _NAME_BYTES: Final = 16
-_SEES_S: Final = 0.5
-_PAUSE_S: Final = 0.5
+_REACHABILITY_TIMEOUT_S: Final = 0.5
+_BEST_EFFORT_TIMEOUT_S: Final = 0.5
 
 
 class NewServers:
-    """Gives orders to the new servers, each with the owner's token or super's credentials."""
+    """Sends takeover commands to the new servers, authenticated by the owner's token or super's credentials."""
 
     def __init__(
         self, addresses: Sequence[Address], auth: Sequence[tuple[str, bytes]], tls: ssl.SSLContext | None
@@ -50,12 +50,12 @@ class NewServers:
         self.tls = tls
 
     async def sees(self, number: int) -> int:
-        """How many of the old servers that are to be stopped it reaches. Raises OSError and ProtocolError."""
+        """Return how many of the voters to be suspended a new server can reach. Raises OSError and ProtocolError."""
         report = await succession_call.call(*self.addresses[number], {"verb": succession_call.STATUS}, self.tls)
         return int(report["sees"])
 
     async def objections(self) -> list[str]:
-        """A line for each server that would not take orders. Withdrawing a takeover that never was changes nothing."""
+        """Return a line for each server that refuses commands. The probe withdraws a takeover that does not exist."""
         lines = []
         for number, address in enumerate(self.addresses):
             try:
@@ -64,20 +64,20 @@ class NewServers:
                 lines.append(f"{address}: {call_trouble.why(error)}")
             else:
                 if report.reason == succession_call.NO_PROOF:
-                    lines.append(f"{address}: it refuses orders for a takeover; {report.reason}")
+                    lines.append(f"{address}: it refuses takeover commands; {report.reason}")
         return lines
 
     async def tell(self, number: int, message: Mapping[str, Any]) -> SuccessionReport:
-        """Send an order, and return the server's report. Raises OSError and ProtocolError."""
-        with trio.move_on_after(_TELL_S):
+        """Send a command and return the server's report. Raises OSError and ProtocolError."""
+        with trio.move_on_after(_COMMAND_TIMEOUT_S):
             report = await self._order(number, message)
-            if report["reason"] == succession_call.NO_PROOF:  # It may have started again, with another token.
+            if report["reason"] == succession_call.NO_PROOF:  # The server may have restarted with a new token.
                 self._tokens[number] = await trio.to_thread.run_sync(local_servers.tokens_at, *self.addresses[number])
                 report = await self._order(number, message)
             return SuccessionReport(
                 SuccessionStage(report["stage"]), *(report[name] for name in SuccessionReport._fields[1:])
             )
-        raise TimeoutError(f"no answer within {_TELL_S:g} s")
+        raise TimeoutError(f"no answer within {_COMMAND_TIMEOUT_S:g} s")
 
     async def _order(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
         proof = {"auth": self._auth, "tokens": self._tokens[number]}
@@ -85,18 +85,18 @@ class NewServers:
 
 
 class Way(NamedTuple):
-    """How the old machines are reached: `run` starts a shell there, or the operator does and it calls at `listen`."""
+    """How to reach the old machines: start a shell with `run`, or wait at `listen` for the operator's shells."""
 
     run: str | None
     listen: str | None
 
 
 class Course:
-    """One attempt. `say` gets a line for each step.
+    """Drives one takeover attempt. `say` is called with a line for each step.
 
     Attributes:
-        takeover: what is decided.
-        stood_still_ms: from when the first old server was stopped until the last one had ended.
+        takeover: the state machine.
+        pause_ms: the time from suspending the first old server until the last one was killed.
     """
 
     def __init__(
@@ -135,16 +135,16 @@ class Course:
         self._step: Step | None = None
 
     async def run(self, way: Way, place: ProcessPlace) -> None:
-        """Until it has come to an end, whichever. Raises MachineError where it cannot even begin."""
+        """Run the takeover until it succeeds or is called off. Raises MachineError if it cannot begin."""
         async with AsyncExitStack() as stack:
-            for machine in await self._reach(way, place, stack):
+            for machine in await self._connect(way, place, stack):
                 await machine.check(self._leader)
                 self._machines[machine.server.server_id] = machine
             for machine in self._machines.values():
                 await machine.expect("fence", "fenced")
-            await self._carry_out()
+            await self._execute()
 
-    async def _reach(self, way: Way, place: ProcessPlace, stack: AsyncExitStack) -> list[OldMachine]:
+    async def _connect(self, way: Way, place: ProcessPlace, stack: AsyncExitStack) -> list[OldMachine]:
         """Open a shell on each old machine."""
         scripts = {
             each: shell_lines.line(place.at(each.host, each.server_id), self._order.hold_ms) for each in self._old
@@ -161,25 +161,25 @@ class Course:
         self._say("--- waiting until all of these lines have been run")
         return await reception.wait(stack)
 
-    async def _carry_out(self) -> None:
+    async def _execute(self) -> None:
         takeover = self.takeover
         async with trio.open_nursery() as nursery:
             while True:
-                self._tell_step()
+                self._report_step()
                 actions, takeover.actions = takeover.actions, []
                 if takeover.step is Step.KILLING and actions:
                     await self._pause_others()
                 for action in actions:
                     nursery.start_soon(self._do, action)
-                await trio.sleep(_ASK_EVERY_S)
+                await trio.sleep(_POLL_INTERVAL_S)
                 if not nursery.child_tasks and not takeover.actions:
-                    break  # It is over, or a server is out of reach and nothing more can be learned here.
+                    break  # The takeover is over, or a server is unreachable and no more progress is possible.
             if takeover.is_withdrawn:
                 for machine in self._machines.values():
-                    nursery.start_soon(self._tell_briefly, machine, "revive")
-        self._tell_step()
+                    nursery.start_soon(self._send_best_effort, machine, "revive")
+        self._report_step()
 
-    def _tell_step(self) -> None:
+    def _report_step(self) -> None:
         if self._step is not self.takeover.step:
             self._step = self.takeover.step
             self._say(self._step.value)
@@ -187,7 +187,7 @@ class Course:
     async def _do(self, action: Action) -> None:
         takeover = self.takeover
         if isinstance(action, TellServer):
-            await self._tell(action)
+            await self._command_server(action)
             return
         machine = self._machines[action.voter]
         try:
@@ -199,7 +199,7 @@ class Course:
                 await machine.tell("go")
             elif isinstance(action, KillVoter):
                 answer = await machine.tell("kill" if takeover.step is Step.KILLING else "end")
-                while answer == "paused":  # which it was too slow to say in time
+                while answer == "paused":  # a late reply to an earlier `pause`
                     answer = await machine.hear()
                 if answer == "killed":
                     self.stood_still_ms = int((trio.current_time() - self._stopped_s) * 1000)
@@ -210,21 +210,23 @@ class Course:
             takeover.fail(str(error))
 
     async def _pause_others(self) -> None:
-        """Pause the old servers that end next. The clients of the held are about to look for another server, and would
-        have to look twice if one of these took them in.
+        """Suspend the old leader and observers, which are killed after the other voters.
+
+        The clients of those voters are about to reconnect. If one of these servers accepted them, they would have to
+        reconnect twice.
         """
         async with trio.open_nursery() as nursery:
             for number in self._machines.keys() - self._held:
-                nursery.start_soon(self._tell_briefly, self._machines[number], "pause")
+                nursery.start_soon(self._send_best_effort, self._machines[number], "pause")
 
     @staticmethod
-    async def _tell_briefly(machine: OldMachine, word: str) -> None:
-        """Send a word that nothing depends on, without waiting long for the answer."""
-        with suppress(MachineError), trio.move_on_after(_PAUSE_S):
+    async def _send_best_effort(machine: OldMachine, word: str) -> None:
+        """Send a best-effort command, and wait only briefly for the reply."""
+        with suppress(MachineError), trio.move_on_after(_BEST_EFFORT_TIMEOUT_S):
             await machine.tell(word)
 
-    async def _tell(self, action: TellServer) -> None:
-        """Ask a new server until it has reached the stage, or the takeover no longer waits for that."""
+    async def _command_server(self, action: TellServer) -> None:
+        """Send a command to a new server, then poll its status for as long as the takeover waits in this step."""
         takeover, number = self.takeover, action.server
         step = takeover.step
         message: dict[str, Any] = {"verb": action.verb.value, "name": self._order.name}
@@ -235,19 +237,19 @@ class Course:
         try:
             report = await self._servers.tell(number, message)
             if action.verb is SuccessionVerb.PREPARE and report.stage is SuccessionStage.PREPARED:
-                await self._see_that_it_sees(number)
+                await self._check_reachability(number)
             takeover.reported(number, report)
             while takeover.step is step and step in (Step.PREPARING, Step.PASSING, Step.ARMING):
-                await trio.sleep(_ASK_EVERY_S)
+                await trio.sleep(_POLL_INTERVAL_S)
                 takeover.reported(number, await self._servers.tell(number, {"verb": succession_call.STATUS}))
         except (OSError, ProtocolError) as error:
             takeover.fail(f"{self._servers.addresses[number]}: {call_trouble.why(error)}")
 
-    async def _see_that_it_sees(self, number: int) -> None:
-        """Whether the new server can find out by itself how it ended, should this command die."""
-        with trio.move_on_after(_SEES_S):
+    async def _check_reachability(self, number: int) -> None:
+        """Warn if a new server cannot reach the old voters, and so could not learn the outcome if this command died."""
+        with trio.move_on_after(_REACHABILITY_TIMEOUT_S):
             while await self._servers.sees(number) < len(self._held):
-                await trio.sleep(_ASK_EVERY_S)
+                await trio.sleep(_POLL_INTERVAL_S)
             return
         self._say(
             f"{self._servers.addresses[number]} does not reach the old servers' election ports. If this command dies"

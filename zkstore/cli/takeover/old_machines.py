@@ -1,4 +1,4 @@
-"""Connections with the machines of the old servers: a shell on each, with one line to carry out (`shell_lines`)."""
+"""Connections to the old servers' machines. On each, a shell runs the control script from `remote_script`."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from zkstore.errors import ZkStoreError
 
 _BYTES_MAX: Final = 1 << 12
 _SECRET_BYTES: Final = 16
-_INTRODUCTION_S: Final = 5.0
-_EXIT_S: Final = 2.0
+_HANDSHAKE_TIMEOUT_S: Final = 5.0
+_EXIT_TIMEOUT_S: Final = 2.0
 
 _ENDED: Final = "ended"
-_MEANINGS: Final = {
+_FAILURES: Final = {
     _ENDED: (
         "the shell on that machine has ended",
         "Check that the machine is up, and that --run reaches it without asking for a password",
@@ -39,11 +39,11 @@ _MEANINGS: Final = {
         "Use Podman 5.1 or later, or create the container again without --restart",
     ),
 }
-"""What is wrong and what to do, by the word that a shell says."""
+"""The problem and the advice for each failure reply of the control script."""
 
 
 class OldServer(NamedTuple):
-    """One of Apache's servers, as /zookeeper/config names it."""
+    """An Apache server, as listed in /zookeeper/config."""
 
     server_id: int
     host: str
@@ -56,11 +56,11 @@ class OldServer(NamedTuple):
 
 
 class MachineError(ZkStoreError):
-    """An old machine has not carried out a word; the message says why."""
+    """The control script on an old machine could not be started, or a command to it failed."""
 
 
 class OldMachine:
-    """The shell on one of them; `errors` is the file that takes its standard error."""
+    """A connection to the control script on one old machine. `errors` is the file that captures its stderr."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class OldMachine:
         self._unread = b""
 
     async def tell(self, word: str) -> str:
-        """Say a word, and hear one. Raises MachineError."""
+        """Send a command and return the reply. Raises MachineError."""
         try:
             await self._sender.send_all(f"{word}\n".encode())
         except (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -84,7 +84,7 @@ class OldMachine:
         return await self.hear()
 
     async def hear(self) -> str:
-        """The next thing that it says. Raises MachineError."""
+        """Return the script's next line of output. Raises MachineError."""
         while b"\n" not in self._unread:
             try:
                 data = await self._receiver.receive_some(_BYTES_MAX)
@@ -97,13 +97,13 @@ class OldMachine:
         return answer.decode(errors="replace").strip()
 
     async def expect(self, word: str, wanted: str) -> None:
-        """Say a word, and hear the one that is wanted. Raises MachineError."""
+        """Send a command, and raise MachineError unless the reply is `wanted`."""
         answer = await self.tell(word)
         if answer != wanted:
             raise self._failure(answer)
 
     async def check(self, leader: OldServer) -> None:
-        """The first thing to do: see that the server runs, can be ended, and follows. Raises MachineError."""
+        """Check that the server runs, may be killed, and follows the leader. Call this first. Raises MachineError."""
         answer = await self.hear()
         if answer != "here":
             raise self._failure(answer)
@@ -116,7 +116,7 @@ class OldMachine:
             f"the shell there answers {answer[:80]!r}",
             "--run must pass its last argument to sh, and print nothing",
         )
-        what, advice = _MEANINGS.get(answer, unknown)
+        what, advice = _FAILURES.get(answer, unknown)
         if self._errors is not None and answer != "astray":
             self._errors.seek(0)
             lines = self._errors.read().decode(errors="replace").strip().splitlines()
@@ -126,11 +126,11 @@ class OldMachine:
 
 @asynccontextmanager
 async def opened(server: OldServer, run: str, script: str) -> AsyncIterator[OldMachine]:
-    """The shell that `run` and a line start; its input ends with the context. Raises MachineError."""
+    """Start `script` through the --run command, and close its input on exit. Raises MachineError."""
     command = shlex.split(filled(run, server.host, server.server_id))
-    with tempfile.TemporaryFile() as errors:  # No pipe: the shell has to outlive this command.
+    with tempfile.TemporaryFile() as errors:  # Not a pipe, because the shell must outlive this command.
         try:
-            # In a session of its own: Ctrl-C is for this command, which tells it what to do.
+            # A new session keeps Ctrl-C from reaching the shell, which only this command controls.
             process = await trio.lowlevel.open_process(
                 [*command, script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, start_new_session=True
             )
@@ -142,12 +142,14 @@ async def opened(server: OldServer, run: str, script: str) -> AsyncIterator[OldM
         finally:
             await trio.aclose_forcefully(process.stdin)
             await trio.aclose_forcefully(process.stdout)
-            with trio.move_on_after(_EXIT_S):  # A shell that holds a stopped server stays for longer.
+            with trio.move_on_after(
+                _EXIT_TIMEOUT_S
+            ):  # A shell with a suspended server stays until the hold time is over.
                 await process.wait()
 
 
 async def objections(old: Sequence[OldServer], leader: OldServer, run: str, place: ProcessPlace) -> list[str]:
-    """Check each machine as a takeover does first, and change nothing. Returns a line for each one that fails."""
+    """Run the takeover's initial check on each machine, changing nothing. Return a line for each failure."""
     failures = []
     for server in old:
         try:
@@ -159,7 +161,7 @@ async def objections(old: Sequence[OldServer], leader: OldServer, run: str, plac
 
 
 class Reception:
-    """Accepts the calls of shells that the operator has started by hand. Each proves itself by a word from its line."""
+    """Accepts connections from shells that the operator starts by hand. Each authenticates with a one-time secret."""
 
     def __init__(self, listeners: Sequence[trio.SocketListener], place: str) -> None:
         self._listeners = listeners
@@ -167,7 +169,7 @@ class Reception:
         self._machines: dict[str, tuple[OldServer, str]] = {}
 
     def line(self, server: OldServer, script: str) -> str:
-        """The line to run on that machine, as a user who may stop ZooKeeper there. It needs bash for the connection."""
+        """Return the line to run on an old machine, as a user who may stop ZooKeeper. It needs bash for /dev/tcp."""
         secret = secrets.token_hex(_SECRET_BYTES)
         self._machines[secret] = server, script
         host, _, port = self._place.rpartition(":")
@@ -175,14 +177,14 @@ class Reception:
         return f"bash -c {shlex.quote(connected)}"
 
     async def wait(self, stack: AsyncExitStack) -> list[OldMachine]:
-        """Wait until all shells have called, and return them."""
+        """Wait until all shells have connected, and return them."""
         machines: list[OldMachine] = []
         while self._machines:
-            for stream in await self._calls():
+            for stream in await self._accept():
                 await stack.enter_async_context(stream)
-                nobody = OldServer(0, "somebody", 0, 0, is_voter=False)
-                with trio.move_on_after(_INTRODUCTION_S):
-                    caller = OldMachine(nobody, stream, stream)
+                placeholder = OldServer(0, "somebody", 0, 0, is_voter=False)
+                with trio.move_on_after(_HANDSHAKE_TIMEOUT_S):
+                    caller = OldMachine(placeholder, stream, stream)
                     with suppress(MachineError):
                         known = self._machines.pop(await caller.hear(), None)
                         if known is not None:
@@ -190,8 +192,8 @@ class Reception:
                             machines.append(caller)
         return machines
 
-    async def _calls(self) -> list[trio.SocketStream]:
-        """The next one, at whichever address, or several that come at once."""
+    async def _accept(self) -> list[trio.SocketStream]:
+        """Accept the next connection on any listener, or several if they arrive together."""
         streams: list[trio.SocketStream] = []
 
         async def accept(listener: trio.SocketListener) -> None:
@@ -206,7 +208,7 @@ class Reception:
 
 @asynccontextmanager
 async def reception(place: str) -> AsyncIterator[Reception]:
-    """Listen at HOST:PORT, which the old machines reach. Raises MachineError."""
+    """Listen at HOST:PORT, which must be reachable from the old machines. Raises MachineError."""
     host, _, port = place.rpartition(":")
     try:
         listeners = await trio.open_tcp_listeners(int(port), host=host.strip("[]") or None)

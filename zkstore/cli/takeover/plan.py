@@ -1,4 +1,4 @@
-"""What is known before a takeover: of the new servers, of the old ones, and whatever speaks against it."""
+"""Preflight checks for a takeover: collects the state of the new and old servers, and finds obstacles."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from zkstore.takeover.succession import Place, SuccessionStage
 from zkstore.zab import membership
 from zkstore.zab.membership import host_and_port
 
-_CALL_S: Final = 3.0
+_CALL_TIMEOUT_S: Final = 3.0
 _CONFIG: Final = "/zookeeper/config"
 _FREE_BYTES_MIN: Final = 256 << 20
 _SERVERS_MIN: Final = 3
 _HOLD_MS_MAX: Final = 5_000
-_HOLD_PART: Final = 0.4
-"""The hold is this part of the time after which Apache's leader gives up: it must live until the barrier is passed."""
+_HOLD_FRACTION: Final = 0.4
+"""The hold time as a fraction of the old leader's sync timeout. The leader must last until the barrier is passed."""
 
 
 @dataclass(slots=True)
@@ -40,22 +40,22 @@ class NewServer:
 
     @property
     def stage(self) -> SuccessionStage | None:
-        """None if the server did not answer."""
+        """The server's stage in the takeover, or None if it did not respond."""
         return SuccessionStage(self.report["stage"]) if "stage" in self.report else None
 
 
 async def ask_all(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
-    """Ask all new servers for their reports at the same time."""
-    by_address = {address: NewServer(address, {}, f"no answer within {_CALL_S:g} s") for address in addresses}
+    """Fetch the reports of all new servers concurrently."""
+    by_address = {address: NewServer(address, {}, f"no answer within {_CALL_TIMEOUT_S:g} s") for address in addresses}
 
     async def ask(address: Address) -> None:
         try:
-            with trio.move_on_after(_CALL_S):
+            with trio.move_on_after(_CALL_TIMEOUT_S):
                 answer = await succession_call.call(*address, {"verb": succession_call.STATUS}, tls)
                 by_address[address] = NewServer(address, answer)
         except ProtocolError as error:
             by_address[address] = NewServer(address, {}, f"{error}{call_trouble.hint(tls)}")
-        except (OSError, UnicodeError) as error:  # The latter for what cannot be a name.
+        except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name.
             by_address[address] = NewServer(address, {}, call_trouble.why(error))
 
     async with trio.open_nursery() as nursery:
@@ -65,7 +65,7 @@ async def ask_all(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> l
 
 
 def are_well(servers: Sequence[NewServer]) -> bool:
-    """Whether all of them follow a leader of the old ensemble, or all have taken over."""
+    """Return whether all servers follow a leader of the old ensemble, or all have taken over."""
     stages = {each.stage for each in servers}
     if stages == {SuccessionStage.FOLLOWING}:
         return all(each.report["epoch"] for each in servers)
@@ -73,7 +73,7 @@ def are_well(servers: Sequence[NewServer]) -> bool:
 
 
 def objections(servers: Sequence[NewServer]) -> list[str]:
-    """What is to be put right first, a line each."""
+    """Return one line for each problem that must be fixed before a takeover."""
     problems = [f"{each.address}: {each.trouble}" for each in servers if each.trouble]
     if problems:
         return problems
@@ -83,7 +83,7 @@ def objections(servers: Sequence[NewServer]) -> list[str]:
         report = each.report
         if each.stage is not SuccessionStage.FOLLOWING:
             problems.append(
-                f"{each.address}: a takeover is under way or done ({report['stage']}); see `takeover status`"
+                f"{each.address}: a takeover is in progress or done ({report['stage']}); see `takeover status`"
             )
         elif not report["epoch"]:
             problems.append(f"{each.address}: it has no leader in the old ensemble yet")
@@ -95,11 +95,11 @@ def objections(servers: Sequence[NewServer]) -> list[str]:
             problems.append(
                 f"{each.address}: {report['free_bytes'] >> 20} MiB of disk are free; it needs {_FREE_BYTES_MIN >> 20}"
             )
-    alike = {
+    must_match = {
         "lines": "the server.N lines are not the same on all new servers",
         "epoch": "the new servers follow different leaders",
     }
-    problems += [text for name, text in alike.items() if len({str(each.report[name]) for each in servers}) > 1]
+    problems += [text for name, text in must_match.items() if len({str(each.report[name]) for each in servers}) > 1]
     if len({each.report["server_id"] for each in servers}) < len(servers):
         problems.append("one server is named twice, or two have the same number")
     named = servers[0].report["lines"]
@@ -111,25 +111,26 @@ def objections(servers: Sequence[NewServer]) -> list[str]:
 async def old_servers(
     servers: Sequence[NewServer], auth: Sequence[tuple[str, bytes]], tls: ssl.SSLContext | None
 ) -> list[OldServer]:
-    """The old ensemble's servers, as it names them itself. Raises ZkStoreError."""
+    """Return the old ensemble's servers, from its own membership. Raises ZkStoreError."""
     dial = dial_tcp if tls is None else dial_tls(tls)
     addresses = ",".join(str(each.address) for each in servers)
     async with connect(addresses, auth=list(auth), dial=dial) as client:
         data, stat = await client.get(_CONFIG)
     report = servers[0].report
     old_members = str(report.get("old_members", "")).encode()
-    # What its servers' files say is no txn: the new servers' /zookeeper/config may be as it was when they first came.
-    # The leader has told them since. Only a reconfiguration of its own time is newer.
+    # A change to the old servers' files produces no txn, so /zookeeper/config on the new servers may be stale. Prefer
+    # the membership that the leader sent them, unless a reconfig in the current epoch has replaced it.
     return servers_in(old_members if old_members and epoch_of(stat.mzxid) != report["epoch"] else data or b"")
 
 
 def servers_in(config: bytes) -> list[OldServer]:
-    """The servers that /zookeeper/config names. Raises ZkStoreError."""
+    """Parse the servers from the data of /zookeeper/config. Raises ZkStoreError."""
     try:
         members = membership.parse(config, _CONFIG)
     except ConfigError as error:
         raise ZkStoreError(f"the old ensemble does not list its members. {error}") from None
-    if members.groups:  # A takeover counts voters: a leader that decides alone would go on meanwhile.
+    # A takeover counts voters. With weights, the leader alone could be a quorum and keep committing.
+    if members.groups:
         raise ZkStoreError(
             "the old ensemble decides by groups and weights, and a takeover needs a simple majority of"
             " voters: remove its group.N and weight.N lines first, or export and import its data"
@@ -142,11 +143,11 @@ def servers_in(config: bytes) -> list[OldServer]:
 
 
 def leader_of(servers: Sequence[OldServer], address: str) -> OldServer:
-    """The old server that has this address for other servers. Raises ZkStoreError."""
+    """Return the old server whose quorum address is `address`. Raises ZkStoreError."""
     host, _, port = address.rpartition(":")
     same_port = [each for each in servers if str(each.peer_port) == port]
     named = [each for each in same_port if each.host == host.strip("[]")]
-    leaders = named or [each for each in same_port if _places(each.host) & _places(host.strip("[]"))]
+    leaders = named or [each for each in same_port if _resolve(each.host) & _resolve(host.strip("[]"))]
     if len(leaders) != 1:
         names = ", ".join(host_and_port(each.host, each.peer_port) for each in servers)
         raise ZkStoreError(
@@ -155,7 +156,7 @@ def leader_of(servers: Sequence[OldServer], address: str) -> OldServer:
     return leaders[0]
 
 
-def _places(host: str) -> set[str]:
+def _resolve(host: str) -> set[str]:
     try:
         return {str(found[4][0]) for found in getaddrinfo(host, None)}
     except (gaierror, UnicodeError):
@@ -163,10 +164,10 @@ def _places(host: str) -> set[str]:
 
 
 def hold_ms(servers: Sequence[NewServer]) -> int:
-    """For how long a part of the old servers may stand still."""
-    return min(_HOLD_MS_MAX, int(min(each.report["silence_ms"] for each in servers) * _HOLD_PART))
+    """Return the default for how long the old followers may be suspended."""
+    return min(_HOLD_MS_MAX, int(min(each.report["silence_ms"] for each in servers) * _HOLD_FRACTION))
 
 
 def election_ports(servers: Sequence[OldServer]) -> tuple[Place, ...]:
-    """The addresses at which these servers listen as long as they run."""
+    """Return the servers' election addresses, on which they listen for as long as they run."""
     return tuple((each.host, each.election_port) for each in servers)

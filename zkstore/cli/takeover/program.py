@@ -1,4 +1,4 @@
-"""What is typed for `zkstore takeover`, and what is printed."""
+"""The entry point of `zkstore takeover`: its arguments, and the actions plan, start, status and abort."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code."""
+    """Run the command and return its exit code."""
     parser = _parser()
     options = parser.parse(arguments)
     actions = {"plan": _plan, "start": _start, "status": _status, "abort": _abort}
@@ -93,8 +93,8 @@ def _is_command(text: str) -> bool:
         return False
 
 
-class _Prospect:
-    """What `plan` has found, and `start` works with."""
+class _Preflight:
+    """The result of the preflight checks, which `plan` prints and `start` acts on."""
 
     def __init__(self, servers: Sequence[NewServer], old: Sequence[OldServer], hold_ms: int) -> None:
         self.servers = servers
@@ -104,12 +104,12 @@ class _Prospect:
         self.hold_ms = hold_ms
 
 
-async def _look(options: argparse.Namespace, servers: NewServers) -> _Prospect:
-    """Check the new servers, and learn of the old ones. Raises ZkStoreError."""
+async def _run_preflight(options: argparse.Namespace, servers: NewServers) -> _Preflight:
+    """Check the new servers and discover the old ones. Raises ZkStoreError."""
     new_servers = await plan.ask_all(servers.addresses, servers.tls)
     _refuse(plan.objections(new_servers) or await servers.objections())
     old = await plan.old_servers(new_servers, options.auth, servers.tls)
-    return _Prospect(new_servers, old, options.hold_ms or plan.hold_ms(new_servers))
+    return _Preflight(new_servers, old, options.hold_ms or plan.hold_ms(new_servers))
 
 
 def _refuse(objections: Sequence[str]) -> None:
@@ -118,37 +118,37 @@ def _refuse(objections: Sequence[str]) -> None:
 
 
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
-    prospect = await _look(options, servers)
+    preflight = await _run_preflight(options, servers)
     place = _place(options)
     if options.run is not None:
-        _refuse(await old_machines.objections(prospect.old, prospect.leader, options.run, place))
-    first = prospect.servers[0].report
+        _refuse(await old_machines.objections(preflight.old, preflight.leader, options.run, place))
+    first = preflight.servers[0].report
     lines = [
-        f"{each.address}  in step with the leader of epoch {each.report['epoch']}, {each.report['digests_compared']}"
+        f"{each.address}  in sync with the leader of epoch {each.report['epoch']}, {each.report['digests_compared']}"
         " digests compared, all the same"
-        for each in prospect.servers
+        for each in preflight.servers
     ]
     if options.run is None:
         lines.append("The old machines were NOT checked: give --run, or `start` will be the first to check them")
     else:
-        lines += [f"{each}  runs, and can be stopped" for each in prospect.old]
+        lines += [f"{each}  runs, and can be stopped" for each in preflight.old]
     lines += [
         "",
         f"{first['znodes']} znodes and {first['sessions']} sessions will move. `start` will, in this order:",
         "",
     ]
-    held = [each for each in prospect.old if each.is_voter and each != prospect.leader]
+    held = [each for each in preflight.old if each.is_voter and each != preflight.leader]
     lines.append(
         f"1. keep the old servers from being started again{'' if place.is_managed else ' (YOU MUST DO THIS YOURSELF)'}"
     )
     lines.append(
-        f"2. stop {', '.join(map(str, held))} for {prospect.hold_ms} ms at most, and wait until all new servers"
+        f"2. stop {', '.join(map(str, held))} for {preflight.hold_ms} ms at most, and wait until all new servers"
     )
     lines.append("   have every acknowledged write. If anything fails up to here, the old ensemble goes on")
     lines.append("3. end the stopped servers; from then on the new servers are the ensemble")
-    lines.append(f"4. end {prospect.leader}, the old leader, and any old observers")
+    lines.append(f"4. end {preflight.leader}, the old leader, and any old observers")
     lines += ["", "Afterwards, on each old machine:", ""]
-    for each in prospect.old:
+    for each in preflight.old:
         there = place.at(each.host, each.server_id)
         lines.append(f"{each.host}  disable it:  {shell_lines.ways_to_keep_out(there)}")
         lines.append(f"{' ' * len(each.host)}  way back:    {shell_lines.way_back(there)}")
@@ -162,30 +162,30 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
 
 
 async def _start(options: argparse.Namespace, servers: NewServers) -> int:
-    prospect = await _look(options, servers)
-    course = Course(
+    preflight = await _run_preflight(options, servers)
+    driver = Course(
         servers,
-        prospect.old,
-        prospect.leader,
-        epoch=prospect.epoch,
-        hold_ms=prospect.hold_ms,
+        preflight.old,
+        preflight.leader,
+        epoch=preflight.epoch,
+        hold_ms=preflight.hold_ms,
         say=terminal.say,
     )
     place = _place(options)
     try:
-        await course.run(Way(options.run, options.listen), place)
+        await driver.run(Way(options.run, options.listen), place)
     except old_machines.MachineError as error:
         raise ZkStoreError(f"the takeover has not begun, and the old ensemble goes on: {error}") from None
-    if course.takeover.step is Step.CALLED_OFF:
-        raise ZkStoreError(f"the takeover was called off, and the old ensemble goes on: {course.takeover.reason}")
-    if course.takeover.step is Step.ENDING:
+    if driver.takeover.step is Step.CALLED_OFF:
+        raise ZkStoreError(f"the takeover was called off, and the old ensemble goes on: {driver.takeover.reason}")
+    if driver.takeover.step is Step.ENDING:
         raise ZkStoreError(
             "zkstore has taken over, but not all old servers could be ended: `takeover status` names them"
         )
-    if course.takeover.step is not Step.DONE:
+    if driver.takeover.step is not Step.DONE:
         raise ZkStoreError("an old machine stopped answering; `takeover status` shows which ensemble serves")
-    terminal.say(f"the old servers stood still for {course.stood_still_ms} ms until the last one had ended")
-    for each in prospect.old:
+    terminal.say(f"the old servers were suspended for {driver.stood_still_ms} ms until the last one had ended")
+    for each in preflight.old:
         there = place.at(each.host, each.server_id)
         terminal.say(f"disable the old server on {each.host}: {shell_lines.ways_to_keep_out(there)}")
     return 0
@@ -194,14 +194,14 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
     new_servers = await plan.ask_all(servers.addresses, servers.tls)
     for each in new_servers:
-        terminal.say(f"{each.address}  {each.trouble or _standing(each)}")
+        terminal.say(f"{each.address}  {each.trouble or _status_text(each)}")
     seen = sorted({address for each in new_servers for address in each.report.get("old_servers", ())})
     for address in seen:
         terminal.complain(f"AN OLD SERVER RUNS at {address}: end it, and keep it from being started")
     return 0 if plan.are_well(new_servers) and not seen else 1
 
 
-def _standing(server: NewServer) -> str:
+def _status_text(server: NewServer) -> str:
     report = server.report
     if server.stage is SuccessionStage.SUCCEEDED:
         return f"has taken over; the new ensemble is {report['name']}"
@@ -228,9 +228,9 @@ async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
             report = await servers.tell(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": name})
             if report.stage is not SuccessionStage.FOLLOWING:
                 raise ZkStoreError(f"{each.address}: {report.reason}")
-    untold = [f"{each.address}: {each.trouble}" for each in new_servers if each.stage is None]
-    if untold:
-        raise ZkStoreError("these servers could not be told to abort; all others were:\n  " + "\n  ".join(untold))
+    unreachable = [f"{each.address}: {each.trouble}" for each in new_servers if each.stage is None]
+    if unreachable:
+        raise ZkStoreError("these servers could not be told to abort; all others were:\n  " + "\n  ".join(unreachable))
     terminal.say("the new servers follow the old ensemble again. Start any old server that was ended")
     return 0
 
@@ -259,7 +259,7 @@ def _parser() -> Parser:
         "--hold-ms",
         metavar="MS",
         type=parsing.positive,
-        help="how long old servers may stand still; by default two fifths of the old ensemble's syncLimit",
+        help="how long old servers may be suspended; by default two fifths of the old ensemble's syncLimit",
     )
     credentials.add_argument(parser)
     tls_flags.add_arguments(parser)

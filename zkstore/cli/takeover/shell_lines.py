@@ -1,28 +1,29 @@
-"""The line for the shell of an old machine, by which ZooKeeper there is stopped, let go and ended.
+"""The control script that suspends, resumes and kills ZooKeeper on an old machine.
 
-It reads a word a line from its standard input, and answers by one:
+The script reads one command per line from standard input, and replies with one word:
 
-    check        this user may signal it, and could fence it; nothing changes              able, or the reason
-    fence        nothing starts ZooKeeper there any more, not even its service manager     fenced
-    look PORT    it follows the leader whose port for servers that is                      follows, or astray
-    stop         it stands still, and still follows that one. If not, it runs on:    stopped, or astray
+    check        test that this user may signal and fence the server; change nothing       able, or the reason
+    fence        keep the service manager from starting the server again                   fenced
+    look PORT    test that the server follows the leader with this quorum port (hex)       follows, or astray
+    stop         suspend it, if it still follows that leader. Otherwise it runs on:        stopped, or astray
                  it may be voting, and a leader that misses the end of its election
                  keeps the others waiting for initLimit
-       kill      it is ended, which only happens while it stands still                     killed
-       go        it runs again; so it does after the time that it may be held              running
-    pause        it stands still, and runs again after that time                           paused
-    end          it is ended, whatever it does: for the leader, once the others are        killed
-    revive       if it has ended by itself, its service manager starts it again            noted
+       kill      kill it; accepted only while it is suspended                              killed
+       go        resume it; this also happens when the hold time is over                   running
+    pause        suspend it for the hold time                                              paused
+    end          kill it in any state; used for the leader, after the others               killed
+    revive       if it has died, have its service manager start it when the script exits   noted
 
-The command that holds it may die: the end of the input lets a process that is stopped go when its time is over, not
-before, as the new servers count on that. Should the shell itself die, its child does the same; that one ends with the
-stop, or it would interrupt the next takeover's. What was fenced is opened again, unless ZooKeeper was ended.
+The takeover command may die. At the end of the input, a suspended server resumes when the hold time is over and no
+sooner, because the new servers rely on that. If the shell itself dies, a child process resumes the server instead. That
+child exits when the suspension ends, so that it cannot disturb a later takeover. On exit the script removes the fence,
+unless it has killed the server.
 
-A server that dies while it is fenced is not started again as on any other day, and the others may need it: Apache's
-next leader can miss its only follower's acknowledgement, and then waits for initLimit. Hence `revive`, which is only
-said once no new server can take over any more.
+A server that dies while fenced is not restarted automatically, although the others may need it: Apache's next leader
+can miss its only follower's acknowledgement, and then waits for initLimit. `revive` handles that case. It is sent only
+when no new server can take over any more.
 
-Plain sh, as Debian, Alpine and busybox have it, with `timeout`, `awk` and /proc.
+The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk` and /proc.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ from typing import Final, NamedTuple
 
 
 class ProcessPlace(NamedTuple):
-    """How ZooKeeper runs on the old machines; at most one is given.
+    """Identifies ZooKeeper's process on the old machines. At most one field is set.
 
     Attributes:
         pid_file: a file with its process id.
-        service: a unit of systemd's.
-        container: one of Docker's or Podman's.
+        service: a systemd unit.
+        container: a Docker or Podman container.
     """
 
     pid_file: str | None = None
@@ -46,22 +47,22 @@ class ProcessPlace(NamedTuple):
 
     @property
     def is_managed(self) -> bool:
-        """Whether something would start it again that can be told not to."""
+        """Whether ZooKeeper runs under a manager whose automatic restart can be disabled."""
         return self.service is not None or self.container is not None
 
     def at(self, host: str, server_id: int) -> ProcessPlace:
-        """With the names that it has on one machine."""
+        """Return a copy with `{host}` and `{id}` filled in for one server."""
         return ProcessPlace(*(None if each is None else filled(each, host, server_id) for each in self))
 
 
 def filled(text: str, host: str, server_id: int) -> str:
-    """`{host}` and `{id}` in a text of the user's."""
+    """Replace `{host}` and `{id}` in a user's template."""
     return text.replace("{host}", host).replace("{id}", str(server_id))
 
 
 _FENCE_FILE: Final = "zkstore-takeover.conf"
 
-_JAVAS: Final = "pgrep -f '[o]rg.apache.zookeeper.server.quorum.QuorumPeerMain'"
+_FIND_ZOOKEEPER_PIDS: Final = "pgrep -f '[o]rg.apache.zookeeper.server.quorum.QuorumPeerMain'"
 
 _BODY: Final = r"""
 family() { echo "$1"; for c in $(grep -ls "^PPid:.$1\$" /proc/[0-9]*/status | cut -d/ -f3); do family "$c"; done; }
@@ -112,23 +113,29 @@ done
 
 
 def line(process: ProcessPlace, hold_ms: int) -> str:
-    """For `sh -c`."""
+    """Return the control script, as an argument for `sh -c`."""
     names = ("find_pids", "fence", "open_again", "start_again", "can_fence")
-    functions = "; ".join(f"{name}() {{ {body}; }}" for name, body in zip(names, _kind(process), strict=True))
+    functions = "; ".join(
+        f"{name}() {{ {body}; }}" for name, body in zip(names, _function_bodies(process), strict=True)
+    )
     return f"{functions}; hold={hold_ms / 1000:g}{_BODY}"
 
 
-def _kind(process: ProcessPlace) -> tuple[str, str, str, str, str]:
-    """How to find its processes, how to keep it from being started again, how to take that back, how to make good
-    that it was not started meanwhile, and how to answer whether it could be kept from being started."""
+def _function_bodies(process: ProcessPlace) -> tuple[str, str, str, str, str]:
+    """Return the bodies of the shell functions find_pids, fence, open_again, start_again and can_fence.
+
+    They list the server's processes, disable its automatic restart, enable that again, make up for a restart that the
+    fence suppressed, and test whether fencing is possible.
+    """
     if process.service is not None:
         unit = shlex.quote(f"{process.service.removesuffix('.service')}.service")
         folder = f"/etc/systemd/system/{unit}.d"
         text = r"'[Unit]\nConditionPathExists=/nonexistent/zkstore-has-taken-over\n[Service]\nRestart=no\n'"
         return (
-            # A unit that systemd makes of an init script, as for Debian 12 and 13, has no main process.
+            # A unit that systemd generates from an init script, as in Debian 12 and 13, has no main process.
             f"systemctl show -p MainPID --value {unit} | grep -v '^0$' || {{ "
-            f'group=$(systemctl show -p ControlGroup --value {unit}); [ -z "$group" ] || for p in $({_JAVAS}); do '
+            f'group=$(systemctl show -p ControlGroup --value {unit}); [ -z "$group" ] || '
+            f"for p in $({_FIND_ZOOKEEPER_PIDS}); do "
             'cut -d: -f3- "/proc/$p/cgroup" | grep -qxF "$group" && echo "$p"; done; }',
             f"restart=$(systemctl show -p Restart --value {unit}); "
             f"mkdir -p {folder} && printf {text} >{folder}/{_FENCE_FILE} && systemctl daemon-reload",
@@ -140,7 +147,7 @@ def _kind(process: ProcessPlace) -> tuple[str, str, str, str, str]:
         name = shlex.quote(process.container)
         policy = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' {name}"
         return (
-            # Podman's `top` has other options than Docker's, and tells the ids that count inside the container.
+            # `top` is not portable: Podman's has other options than Docker's, and prints the container's own pids.
             f'first=$(docker inspect -f \'{{{{.State.Pid}}}}\' {name}) && [ "$first" -gt 0 ] && family "$first"',
             f'policy=$({policy}) && {{ [ "${{policy:-no}}" = no ] || docker update --restart=no {name}; }}',
             f'[ "${{policy:-no}}" = no ] || docker update --restart="$policy" {name}',
@@ -150,11 +157,11 @@ def _kind(process: ProcessPlace) -> tuple[str, str, str, str, str]:
         )
     if process.pid_file is not None:
         return f"cat {shlex.quote(process.pid_file)}", ":", ":", ":", "echo able"
-    return _JAVAS, ":", ":", ":", "echo able"
+    return _FIND_ZOOKEEPER_PIDS, ":", ":", ":", "echo able"
 
 
 def ways_to_keep_out(process: ProcessPlace) -> str:
-    """What keeps an old server from coming back for good, in words with the line for it."""
+    """Return instructions for disabling an old server permanently."""
     if process.service is not None:
         return f"systemctl disable {process.service}; or remove its package"
     if process.container is not None:
@@ -163,7 +170,7 @@ def ways_to_keep_out(process: ProcessPlace) -> str:
 
 
 def way_back(process: ProcessPlace) -> str:
-    """How an old server is started again, if it is to be."""
+    """Return instructions for starting an old server again."""
     if process.service is not None:
         unit = f"{process.service.removesuffix('.service')}.service"
         return f"rm -f /etc/systemd/system/{unit}.d/{_FENCE_FILE}; systemctl daemon-reload; systemctl restart {unit}"
