@@ -1,14 +1,14 @@
-"""Every exception of zkstore, in families by cause.
+"""All of zkstore's exceptions, grouped by cause.
 
     ZkStoreError
-    ├── RequestError     a client asked for what cannot be done; carries ZooKeeper's code
-    ├── ProtocolError    bytes that break the protocol: the other side's fault
-    ├── StorageError     the disk or what lies on it; carries where
-    ├── InvariantError   an invariant of the ensemble is broken; carries which and where
-    ├── ConfigError      a setting that makes no sense; the message says which and what to do
-    └── ClientError      raised by `zkstore.client`: the connection or the session is gone
+    ├── RequestError     a request failed; carries ZooKeeper's error code
+    ├── ProtocolError    the other side violated the protocol
+    ├── StorageError     the disk or its data has a problem; carries the location
+    ├── InvariantError   an invariant of the ensemble is violated; carries its name and the zxid
+    ├── ConfigError      a setting is invalid; the message says which, and what to do
+    └── ClientError      raised by `zkstore.client` when the connection or the session is gone
 
-An impossible state is none of these: it is an assertion, and a replica that meets one stops.
+An impossible state is an assertion failure instead, and stops the replica.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from typing import Any, ClassVar
 
 
 class ZkStoreError(Exception):
-    """The root: whatever zkstore raises on purpose."""
+    """The base class of all exceptions that zkstore raises deliberately."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A pool of processes pickles errors. Python would call the class again, with the message as its argument."""
+        """Support pickling, as in process pools. By default, Python would call the class with only the message."""
         return Exception.__new__, (type(self), *self.args), self.__dict__
 
 
-# --- the client's fault ---------------------------------------------------------------------------
+# --- failed requests ------------------------------------------------------------------------------
 
 
 class RequestError(ZkStoreError):
-    """A request that fails with one of ZooKeeper's codes. Abstract: only the classes below are raised."""
+    """A request failed with one of ZooKeeper's error codes. Only subclasses are raised."""
 
     code: ClassVar[int]
     name: ClassVar[str]
@@ -47,15 +47,15 @@ class RequestError(ZkStoreError):
 
 
 class RuntimeInconsistencyError(RequestError, code=-2, name="RuntimeInconsistency"):
-    """An operation of a multi that was not tried because an earlier one failed."""
+    """An operation of a multi was not attempted, because an earlier one failed."""
 
 
 class MarshallingError(RequestError, code=-5, name="MarshallingError"):
-    """A request body that does not parse; the connection goes on."""
+    """The request's body could not be parsed. The connection stays open."""
 
 
 class AnswerTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
-    """An answer, to a small request, that would take too much memory for one client."""
+    """The reply would take too much memory for one client."""
 
     def __init__(self, path: bytes, size: int, size_max: int) -> None:
         super().__init__(path)
@@ -67,7 +67,7 @@ class AnswerTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
 
 
 class RequestTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
-    """A write that was not sent, because the server would close the connection at a request of that size."""
+    """A write was not sent, because the server would close the connection on a request of that size."""
 
     def __init__(self, path: bytes | str, size: int, size_max: int) -> None:
         super().__init__(path)
@@ -78,19 +78,19 @@ class RequestTooLargeError(MarshallingError, code=-5, name="MarshallingError"):
 
 
 class UnimplementedError(RequestError, code=-6, name="Unimplemented"):
-    """An opcode or kind of znode that this server does not serve; the connection goes on."""
+    """The server does not support this opcode or kind of znode. The connection stays open."""
 
 
 class BadArgumentsError(RequestError, code=-8, name="BadArguments"):
-    """An invalid path, create flag or TTL."""
+    """The path, create flag or TTL is invalid."""
 
 
 class NewConfigNoQuorumError(RequestError, code=-13, name="NewConfigNoQuorum"):
-    """A change of the members was refused: no quorum of the new ones is in step with the leader."""
+    """A reconfiguration was refused, because no quorum of the new members is in sync with the leader."""
 
 
 class ReconfigInProgressError(RequestError, code=-14, name="ReconfigInProgress"):
-    """A change of the members while another one is under way."""
+    """A reconfiguration was refused, because another one is in progress."""
 
 
 class NoNodeError(RequestError, code=-101, name="NoNode"):
@@ -98,23 +98,23 @@ class NoNodeError(RequestError, code=-101, name="NoNode"):
 
 
 class NoAuthError(RequestError, code=-102, name="NoAuth"):
-    """The ACL gives none of this connection's identities the permission."""
+    """The ACL does not grant the permission to any of this connection's identities."""
 
 
 class BadVersionError(RequestError, code=-103, name="BadVersion"):
-    """A conditional write named a version that is not the znode's own."""
+    """The version in a conditional write does not match the znode's version."""
 
 
 class NoChildrenForEphemeralsError(RequestError, code=-108, name="NoChildrenForEphemerals"):
-    """A create under an ephemeral znode."""
+    """An ephemeral znode cannot have children."""
 
 
 class NodeExistsError(RequestError, code=-110, name="NodeExists"):
-    """A create of a znode that is there."""
+    """The znode to be created already exists."""
 
 
 class NotEmptyError(RequestError, code=-111, name="Directory not empty"):
-    """A delete of a znode that has children."""
+    """The znode to be deleted has children."""
 
 
 class SessionExpiredError(RequestError, code=-112, name="Session expired"):
@@ -122,15 +122,15 @@ class SessionExpiredError(RequestError, code=-112, name="Session expired"):
 
 
 class InvalidAclError(RequestError, code=-114, name="InvalidACL"):
-    """An empty ACL list, an unknown scheme or an id that its scheme does not accept."""
+    """The ACL is empty, or has an unknown scheme or an id that is invalid for its scheme."""
 
 
 class AuthFailedError(RequestError, code=-115, name="AuthFailed"):
-    """An auth packet with a scheme or credential that nobody accepts; the connection is closed after the answer."""
+    """The scheme or credential was rejected. The connection is closed after the reply."""
 
 
 class IdentityLimitError(AuthFailedError, code=-115, name="AuthFailed"):
-    """A log-in that would prove longer or more identities than servers send each other; `reason` says which."""
+    """Authentication would exceed the limit on the number or length of identities. `reason` says which."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason=reason)
@@ -138,7 +138,7 @@ class IdentityLimitError(AuthFailedError, code=-115, name="AuthFailed"):
 
 
 class TicketError(AuthFailedError, code=-115, name="AuthFailed"):
-    """No log-in by Kerberos, and why: told by this side, before or while it is tried."""
+    """Kerberos authentication failed locally, before or during the exchange. The message gives the reason."""
 
     def __init__(self, reason: str) -> None:
         super().__init__()
@@ -146,46 +146,46 @@ class TicketError(AuthFailedError, code=-115, name="AuthFailed"):
 
 
 class SessionMovedError(RequestError, code=-118, name="Session moved"):
-    """A write that came by a server which the session's client has left for another one; the connection is closed."""
+    """The write arrived through a server that the session has since left. The connection is closed."""
 
 
 class NotReadOnlyError(RequestError, code=-119, name="NotReadOnly"):
-    """A write on a server that only reads."""
+    """A write was sent to a read-only server."""
 
 
 class EphemeralOnLocalSessionError(RequestError, code=-120, name="Ephemeral node created on local session"):
-    """An ephemeral of a session that only the client's own server knows, and may not make known to all."""
+    """A local session tried to create an ephemeral znode, and may not be upgraded to a global session."""
 
 
 class NoWatcherError(RequestError, code=-121, name="No such watcher"):
-    """A watch to be checked or removed that this connection does not have."""
+    """The watch to be checked or removed does not exist on this connection."""
 
 
 class ReconfigDisabledError(RequestError, code=-123, name="Reconfig is disabled"):
-    """A change of the ensemble's members on a server that does not take them from clients."""
+    """The server does not accept reconfigurations from clients."""
 
 
 class AuthRequiredError(RequestError, code=-124, name="Session closed because client failed to authenticate"):
-    """A request of a client that has proved no identity that the server demands; the connection is closed."""
+    """The client has not authenticated as the server requires. The connection is closed."""
 
 
 class QuotaExceededError(RequestError, code=-125, name="Quota has exceeded"):
-    """A write that would pass a hard quota."""
+    """The write would exceed a hard quota."""
 
 
 class ThrottledOpError(RequestError, code=-127, name="Op throttled due to high load"):
-    """A request that waited longer than the server's throttling allows."""
+    """The request waited longer than the server's throttling allows."""
 
 
 class SystemFailureError(RequestError, code=-1, name="SystemError"):
-    """The server has no disk space or memory for a write; nothing of it happened, a later try may succeed."""
+    """The server lacks the disk space or memory for a write. Nothing was changed, and a retry may succeed."""
 
 
-# --- the other side's bytes -----------------------------------------------------------------------
+# --- protocol violations --------------------------------------------------------------------------
 
 
 class ProtocolError(ZkStoreError):
-    """Bytes on a connection that no well-behaved peer sends; the connection is closed, the others go on."""
+    """The other side sent bytes that violate the protocol. Only that connection is closed."""
 
 
 class TruncatedRecordError(ProtocolError):
@@ -193,14 +193,14 @@ class TruncatedRecordError(ProtocolError):
 
 
 class PeerMessageError(ProtocolError):
-    """A message between servers that is none, or that has no place at this point of their conversation."""
+    """A message between servers is malformed, or unexpected at this point of the protocol."""
 
 
-# --- the disk's -----------------------------------------------------------------------------------
+# --- storage --------------------------------------------------------------------------------------
 
 
 class StorageError(ZkStoreError):
-    """The disk, or what lies on it. `where` is the file or directory; `advice` says what to do."""
+    """A problem with the disk or its data. `where` is the file or directory, and `advice` says what to do."""
 
     def __init__(self, message: str, *, where: Path | str | None = None, advice: str | None = None) -> None:
         parts = [f"{where}: {message}" if where is not None else message]
@@ -220,11 +220,11 @@ class DirectoryUnusableError(StorageError):
 
 
 class FormatTooNewError(StorageError):
-    """In a format that this zkstore does not read: a newer one's, or one from before the first release."""
+    """The data has a format that this zkstore cannot read: a newer one, or one from before the first release."""
 
 
 class DamageError(StorageError):
-    """What was read is not what was written. `zxid` is the first one that is not trustworthy, where known."""
+    """The data is corrupt. `zxid` is the first untrustworthy txn, if it is known."""
 
     def __init__(
         self, message: str, *, zxid: int | None = None, where: Path | str | None = None, advice: str | None = None
@@ -234,26 +234,26 @@ class DamageError(StorageError):
 
 
 class MisplacedError(DamageError):
-    """Directories that do not belong together: a setting is wrong far more often than that anything is lost."""
+    """The directories do not belong together. A wrong setting is a far more likely cause than data loss."""
 
 
 class MovedOnError(StorageError):
-    """A running server wrote on pages while they were read without its help: what was read is of no use, read again."""
+    """A running server overwrote LMDB pages while another process was reading them. Discard the result and retry."""
 
 
 class DiskFullError(StorageError):
-    """No space left. What was to be written is not there; everything before it is."""
+    """The disk is full. The failed write left nothing behind, and all earlier writes are intact."""
 
 
 class GivenUpError(StorageError):
-    """The server ends, and has no time for this. Nothing of it is left, and nothing is missing without it."""
+    """The operation was abandoned because the server is shutting down. It leaves nothing behind, and loses no data."""
 
 
 class InvariantError(ZkStoreError):
-    """What can never be, if the servers and this code do what they should: this server must not go on.
+    """An invariant of consensus is violated, and this server must stop.
 
-    `invariant` names it (see `zab.invariant_names`), `zxid` says where; `evidence` says, once it is saved, where
-    that was.
+    `invariant` is its name (see `zab.invariant_names`), and `zxid` is where it failed. `evidence` is the location of
+    the saved evidence, once it has been written.
     """
 
     def __init__(self, invariant: str, zxid: int, text: str) -> None:
@@ -272,26 +272,26 @@ class InvariantError(ZkStoreError):
 
 
 class ConfigError(ZkStoreError):
-    """A setting that makes no sense. The message names the key, its value, where it stands and what would do."""
+    """A setting is invalid. The message names the key, its value, where it was set and what is allowed."""
 
 
 class MemberIdError(ConfigError):
-    """A list of servers in a request to change the ensemble names one by what is no number."""
+    """A server id in a reconfig request is not a number."""
 
 
 class MemberIdRangeError(MemberIdError):
-    """A server is named by a number that is larger than any server's may be."""
+    """A server id is larger than the maximum."""
 
 
 # --- the client library's -------------------------------------------------------------------------
 
 
 class ClientError(ZkStoreError):
-    """Raised by `zkstore.client` when the connection rather than the request failed."""
+    """Raised by `zkstore.client` when the connection, rather than the request, has failed."""
 
 
 class ConnectionLossError(ClientError):
-    """The connection broke while the request was under way: it may or may not have happened."""
+    """The connection broke while the request was in flight. The request may or may not have taken effect."""
 
 
 class SessionLostError(ClientError):
@@ -328,7 +328,7 @@ class BarrierBrokenError(ClientError):
 
 
 class HistoryError(ClientError):
-    """A server does not show its history, or what was asked for is not in it."""
+    """The server does not offer its history, or the history does not contain what was requested."""
 
 
 class InvalidSettingError(ClientError, ValueError):
@@ -343,8 +343,8 @@ class InvalidSettingError(ClientError, ValueError):
 
 
 class MirrorOverflowError(ClientError):
-    """A reader of a mirror's changes fell too far behind; start another, which begins with what is there."""
+    """A consumer of a mirror's changes fell too far behind. Start a new one, which begins with the current state."""
 
 
 class WatchOverflowError(ClientError):
-    """Nobody took a Watch's events for so long that one had to be dropped; read what it watched afresh."""
+    """A Watch's events went unconsumed until one had to be dropped. Read the watched znodes again."""

@@ -1,9 +1,10 @@
-"""What Apache's servers say to each other and keep on disk, and its conversion to zkstore's forms.
+"""Apache ZooKeeper's quorum protocol and disk formats, and their conversion to zkstore's.
 
-The room is pure: bytes in, objects out. It holds the records that snapshots, logs and the quorum port share, and
-Apache's tree with its digest. Files are in `exchange.apache`, connections in `net.apache_link`, and taking the place of
-Apache's servers in `zkstore.takeover`.
+The package is pure. It holds the records that Apache's snapshots, logs and quorum port share, and Apache's tree with
+its digest. File access is in `exchange.apache`, connections are in `net.apache_link`, and replacing Apache's servers is
+in `zkstore.takeover`.
 
-Read in this order: `receive_buffer`, `packets`; `tree`, `txns`; `snapshot_records`, `snapshot_stream`; `conversion`,
-`translation`; then `interpreter`, which joins them for a server that observes, and `digest_check`.
+Read `receive_buffer` and `packets`, then `tree` and `txns`, `snapshot_records` and `snapshot_stream`, `conversion` and
+`translation`. `adapter` combines them for a server that observes an Apache ensemble, and `digest_check` verifies the
+result.
 """

@@ -1,8 +1,8 @@
-"""Siblings in a snapshot that are alike, read by passes in C over all of them and not one by one.
+"""A fast path that reads a run of uniform siblings from a snapshot with bulk bytes operations.
 
-A leader sends a znode's children one after the other, and in large trees most of them have paths and data of the same
-lengths. Where they share an ACL, too, and have no owner and never had a child, they differ in known places only: at all
-others each has the byte that the first of them has there.
+A leader sends a znode's children consecutively, and in large trees most have the same path length and data length. If
+they also share an ACL, have no owner and never had a child, they differ only at known offsets. All other bytes equal
+those of the first one.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from zkstore.checksum import crc32
 from zkstore.model.integers import INT32, unpack_int32
 
 _NO_COUNTERS: Final = bytes(16)  # children ever created, aversion, owner
-_ZNODES_MAX: Final = 256  # at once: what is made of them stays in the processor's cache
+_ZNODES_MAX: Final = 256  # per batch, so that the working set stays in the CPU cache
 _ZNODES_MIN: Final = 8
 
 
 class _Layout(NamedTuple):
-    """Where the fields lie in znodes that have equal path lengths and equal data lengths.
+    """The field offsets in znodes with a given path length and data length.
 
     Attributes:
-        parts: path, data, czxid and mzxid, from ctime to owner, pzxid.
-        data_length, key, counters: where the length of the data begins, the ACL's key, and `_NO_COUNTERS`.
+        parts: Unpacks the path, the data, czxid and mzxid, the fields from ctime to owner, and pzxid.
+        data_length, key, counters: The offsets of the data length, the ACL key and `_NO_COUNTERS`.
     """
 
     parts: Struct
@@ -45,9 +45,9 @@ def _layout(path_bytes: int, data_bytes: int) -> _Layout:
 
 
 def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: ApacheTree) -> int:
-    """Read the run of alike znodes that begins at `start` into the tree, and return where the next znode begins.
+    """Read the run of uniform znodes at `start` into the tree, and return the offset of the next znode.
 
-    Their paths have `path_bytes`, and their data has `data_bytes`.
+    `path_bytes` and `data_bytes` are the expected lengths of each path and data.
     """
     parts, data_length_at, key_at, counters_at = _layout(path_bytes, data_bytes)
     size = parts.size
@@ -83,7 +83,7 @@ def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: Apache
 
 
 def _alike(block: bytes, size: int, places: Iterable[int]) -> int:
-    """How many pieces of this size have, in these places, the bytes of the first one, up to the first that has not."""
+    """Count the leading entries of `size` bytes that match the first entry at these offsets."""
     count = len(block) // size
     for place in places:
         others = block[place::size].lstrip(block[place : place + 1])
@@ -93,7 +93,7 @@ def _alike(block: bytes, size: int, places: Iterable[int]) -> int:
 
 
 def _without_slash(block: bytes, size: int, places: Iterable[int]) -> int:
-    """How many pieces of this size have no slash in these places, up to the first that has one."""
+    """Count the leading entries of `size` bytes that have no slash at these offsets."""
     count = len(block) // size
     for place in places:
         slash = block[place::size].find(b"/")

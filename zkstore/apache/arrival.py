@@ -1,4 +1,4 @@
-"""Converts a tree from an Apache leader to zkstore's form, and to the messages that bring it to a learner."""
+"""Converts a tree from an Apache leader into a zkstore tree, and into the messages that install it on a learner."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ _ROWS: Final = 2_000
 
 
 class Arrival:
-    """A converted tree. Make it in a thread: a million znodes take some seconds.
+    """A converted tree. Create it in a thread, because a large tree takes seconds.
 
     Attributes:
-        tree: as it will be on disk. It must not change until it is there.
-        begin, end: the messages for the learner before and after its rows.
+        tree: The tree to be written to disk. It must not change until then.
+        begin, end: The messages that the learner gets before and after the rows.
     """
 
     def __init__(self, arriving: Arriving) -> None:
         theirs, zxid = arriving
-        conversion.count_quotas(theirs)  # No txn says what lies below a quota: each server counts that itself.
+        conversion.count_quotas(theirs)  # Txns do not carry quota usage, so each server computes it.
         sessions = conversion.sessions(theirs)
         records, self._paths, children, sums = conversion.convert(theirs)
         self.tree = tree = Tree.of(records, children, sums, sessions, zxid)
-        # As for an import: equal trees at equal zxids go on as one.
+        # Derive the CRC as an import does, so that equal trees at equal zxids continue as the same log.
         crc = crc32(tree.digest.to_bytes(8, "big")) if zxid else 0
         self.begin = SnapshotBegin(SNAPSHOT_BEGIN, zxid, crc, tree.digest)
         passwords = [(number, one.timeout_ms, one.password) for number, one in sessions.items()]
         self.end = SnapshotEnd(SNAPSHOT_END, tuple(passwords))
 
     def differing(self, records: Mapping[bytes, bytes]) -> list[bytes]:
-        """The paths whose znodes differ from `records`, or exist on one side only."""
+        """Return the paths whose znodes differ from `records`, or exist on only one side."""
         paths = [path for path, record in self.tree.records.items() if records.get(path) != record]
         return sorted([*paths, *(records.keys() - self.tree.records.keys())])
 
     def slices(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
-        """All znodes as (path, record), some at a time, in the order of their paths."""
+        """Yield all znodes as (path, record), in batches and in path order."""
         record_of = self.tree.records.__getitem__
         for at in range(0, len(self._paths), _ROWS):
             some = self._paths[at : at + _ROWS]

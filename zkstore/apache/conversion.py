@@ -1,6 +1,7 @@
-"""Converts Apache's tree to zkstore's: records with the Stats that clients see, passwords, and the built-in znodes.
+"""Converts Apache's tree to zkstore's: the records, the session passwords and the built-in znodes.
 
-Apache stores how many children a znode ever had, and shows 2 x created - present. zkstore stores what is shown.
+Apache stores how many children a znode has ever had, and shows cversion = 2 x created - present. zkstore stores the
+value that clients see.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ _RANDOM_MASK: Final = (1 << 48) - 1
 
 
 class Settled(NamedTuple):
-    """What was done to the tree to make it one that a server would serve.
+    """What `clean_up` removed from a tree.
 
     Attributes:
-        orphans: ephemerals of sessions that are gone; they were dropped, as a ZooKeeper leader drops them at its start.
-        old_members: the data of /zookeeper/config, which was dropped: the members of the old ensemble.
+        orphans: The ephemerals of sessions that are gone. A ZooKeeper leader also deletes them at startup.
+        old_members: The data of /zookeeper/config, which lists the old ensemble's members.
     """
 
     orphans: list[bytes]
@@ -44,9 +45,11 @@ class Settled(NamedTuple):
 
 
 def settle(tree: ApacheTree, zxid: int) -> Settled:
-    """What Apache does at a start after the replay: drop ephemerals without a session, count below quotas anew, and
-    make the znodes that every tree has where an old server had none. The members of the old ensemble go, because the
-    new one takes its members from its configuration."""
+    """Prepare a replayed tree for serving, as Apache does at startup.
+
+    This deletes ephemerals without a session, recomputes quota usage, and creates any missing built-in znodes. It also
+    clears the old membership, because the new ensemble takes its members from its configuration.
+    """
     orphans = tree.orphans()
     for path in orphans:
         tree.delete(zxid, path)
@@ -63,7 +66,7 @@ def settle(tree: ApacheTree, zxid: int) -> Settled:
 
 
 def count_quotas(tree: ApacheTree) -> None:
-    """Count the use of quotas anew: a snapshot's figures are of some moment, and no txn updates them."""
+    """Recompute quota usage. A snapshot's values are from an arbitrary point in time, and txns do not update them."""
     above = tree.nodes.get(QUOTA_ROOT)
     if above is None or not split(above)[1].created:
         return
@@ -72,7 +75,7 @@ def count_quotas(tree: ApacheTree) -> None:
 
 
 def quota_usage(nodes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """The right data of the quotas' statistics znodes, by path. Each of `nodes` begins with its data's length."""
+    """Return the correct data of each quota stats znode, by path. Each value in `nodes` starts with its data length."""
     governed = {
         path[len(QUOTA_ROOT) : -len(LIMITS_NAME)]
         for path in nodes
@@ -99,10 +102,10 @@ class Converted(NamedTuple):
     """An Apache tree as zkstore's records.
 
     Attributes:
-        records: by path.
-        paths: in their order.
-        children: parent's path to its children's; the root is one of its own.
-        sums: of all records.
+        records: The records by path.
+        paths: All paths, sorted.
+        children: The child paths of each parent. The root is listed as its own child.
+        sums: The totals of all records.
     """
 
     records: dict[bytes, bytes]
@@ -112,9 +115,9 @@ class Converted(NamedTuple):
 
 
 def convert(tree: ApacheTree) -> Converted:
-    """Make the records, each in the place of the raw znode: the tree is used up.
+    """Convert the raw znodes to records in place, which consumes the tree.
 
-    Raises DamageError for a znode without parent, or with an ACL that the files do not hold.
+    Raises DamageError for a znode without a parent, or with an ACL that is missing from the files.
     """
     paths = sorted(tree.nodes)
     paths[0] = ROOT
@@ -145,7 +148,7 @@ def convert(tree: ApacheTree) -> Converted:
 
 
 def records(tree: ApacheTree, progress: Callable[[str], None]) -> Iterator[tuple[bytes, bytes]]:
-    """Every znode as (path, record), in the order of paths. The tree is used up: its memory goes as they are taken.
+    """Yield every znode as (path, record) in path order, consuming the tree and freeing its memory on the way.
 
     Raises DamageError as `convert` does.
     """
@@ -157,7 +160,7 @@ def records(tree: ApacheTree, progress: Callable[[str], None]) -> Iterator[tuple
 
 
 def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, every_extras: dict[int, bytes]) -> bytes:
-    """The record of a znode with that many children. `every_extras` is a cache by the keys of ACLs."""
+    """Build the record of a znode with `count` children. `extras_cache` is keyed by ACL key."""
     content, stat = split(raw)
     key, owner, has_overflowed = stat.acl_key, stat.owner, stat.created < 0
     shown_owner = owner if owner and not is_stored_only(owner) else 0
@@ -173,7 +176,7 @@ def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, every_extras:
 
 
 def _extras(tree: ApacheTree, path: bytes, key: int, owner: int, shown_owner: int, *, has_overflowed: bool) -> bytes:
-    """What a record has after its image."""
+    """Return the encoded extras that follow a record's image."""
     acl = tree.acls.get(key)
     if acl is None:
         raise DamageError(f"the ACL of {path[:80]!r} is number {key}, which the files do not hold")
@@ -186,7 +189,7 @@ def _parent(path: bytes) -> bytes:
 
 
 def sessions(tree: ApacheTree) -> dict[int, SessionRecord]:
-    """All sessions with the passwords that their clients have."""
+    """Return all sessions, with the passwords that their clients hold."""
     return {
         session_id: SessionRecord(timeout_ms, password_of(session_id))
         for session_id, timeout_ms in tree.sessions.items()
@@ -194,9 +197,9 @@ def sessions(tree: ApacheTree) -> dict[int, SessionRecord]:
 
 
 def password_of(session_id: int) -> bytes:
-    """The password that an Apache server derives from a session's id: bytes of java.util.Random, seeded with it.
+    """Return the password that Apache derives from a session id: bytes from a java.util.Random seeded with it.
 
-    So a client of the old server comes back to the new one with its session, which looks like any other here.
+    This lets a client of the old server reconnect to the new one with its session.
     """
     state = (session_id ^ _PASSWORD_SEED ^ _RANDOM_FACTOR) & _RANDOM_MASK
     password = b""

@@ -1,8 +1,8 @@
-"""Compares, after every txn, Apache's digest of this server's tree with the one that the leader has sent.
+"""Verifies this server's tree against the Apache leader's digest after every txn.
 
-Apache's servers send the digest of their tree with nearly every txn: where the digests differ, the trees do. It is the
-sum of a CRC-32 for each znode, over path, data and Stat, with the pzxid in third place, the number of children ever
-created for a cversion, and the stored owner. It leaves out ACLs and everything below /zookeeper.
+Apache's servers send their tree's digest with nearly every txn. It is the sum of one CRC-32 per znode, over the path,
+data and Stat. In that Stat, pzxid is the third field, cversion is the number of children ever created, and the owner is
+the stored one. ACLs and everything below /zookeeper are excluded.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, MultiTxn, 
 from zkstore.replica.state import ReplicaState
 
 _EXPECTED_MAX: Final = 1 << 20
-"""No more txns than this are under way; further digests would be of txns that the next leader did not have."""
+"""More txns than this are never in flight. Any excess digests belong to txns that a later leader discarded."""
 
 
 _KEPT_EVERY_TXNS: Final = 128
@@ -31,21 +31,21 @@ _KEPT_MAX: Final = 1024
 
 _UNCOUNTED: Final = b"/zookeeper/"
 
-# A Stat counted from its end: ctime and mtime begin at 52, cversion at 32, numChildren at 12, pzxid at 8.
+# Offsets from the end of a Stat: ctime and mtime at 52, cversion at 32, numChildren at 12, pzxid at 8.
 _COUNTS: Final = Struct(">i16xi")
 _CREATED: Final = Struct(">20si4sq")
 _KEPT: Final = Struct(">20s4x4sq")
 
 
 class Difference(NamedTuple):
-    """The first txn after which the trees were not the same any more."""
+    """The first txn after which the trees differed."""
 
     zxid: int
     txn: Txn
 
 
 class DigestCheck:
-    """A `replica.state.Witness` for the replica's current tree. It counts its comparisons in the replica's figures."""
+    """A `replica.state.Witness` that checks the replica's tree, and counts its comparisons in the replica's stats."""
 
     __slots__ = ("_arrived", "_digest", "_expected", "_replica", "_tell", "_tree", "digests")
 
@@ -58,31 +58,31 @@ class DigestCheck:
         self.digests: deque[tuple[int, int]] = deque(maxlen=_KEPT_MAX)
 
     def arrives(self, zxid: int, digest: int) -> None:
-        """The leader's whole tree, as of that zxid and with that digest, is about to replace this server's."""
+        """Record the zxid and digest of the leader's snapshot, which is about to replace this server's tree."""
         self._arrived = zxid, digest
 
     def _look_at(self, tree: Tree) -> None:
-        """Computing the digest of a large tree takes seconds, so a digest that is known already is used."""
+        """Start tracking a tree. Reuse the snapshot's digest if possible, because computing it can take seconds."""
         zxid, digest = self._arrived
         self._tree = tree
         self._digest = ApacheDigest(tree, digest if zxid == tree.zxid else None)
 
     def expect(self, zxid: int, digest: int) -> None:
-        """The leader has said what its tree's digest is after that txn."""
+        """Record the digest that the leader's tree has after the txn `zxid`."""
         if len(self._expected) >= _EXPECTED_MAX:
             self._expected.clear()
         self._expected[zxid] = digest
 
     def before(self, txn: Txn) -> None:
-        """The txn is about to be applied."""
-        if self._tree is not self._replica.tree:  # another one has come from the leader
+        """Prepare for a txn that is about to be applied."""
+        if self._tree is not self._replica.tree:  # a snapshot has replaced the tree
             self._look_at(self._replica.tree)
         self._digest.before(txn)
 
     def after(self, zxid: int, txn: Txn) -> None:
-        """The txn has been applied. Only the first difference is reported, since all later digests differ, too."""
+        """Compare the digests after a txn. A mismatch is reported once, and not again for every later txn."""
         found, expected = self._digest.after(txn), self._expected.pop(zxid, None)
-        if not zxid % _KEPT_EVERY_TXNS:  # as Apache's servers do, so that people can compare them
+        if not zxid % _KEPT_EVERY_TXNS:  # the same interval as Apache's, so that operators can compare them
             self.digests.append((zxid, found))
         if expected is None:
             return
@@ -95,23 +95,23 @@ class DigestCheck:
 
 
 class ApacheDigest:
-    """Call `before` and `after` around each txn that is applied to the tree.
+    """Maintains Apache's digest of a zkstore tree. Call `before` and `after` around each applied txn.
 
     Attributes:
-        value: the digest, 64 bits, as of the last txn.
+        value: The 64-bit digest after the last txn.
     """
 
     def __init__(self, tree: Tree, value: int | None = None) -> None:
-        """Give `value` if the digest of `tree` is known: that spares a look at every znode."""
+        """Pass `value` if the digest of `tree` is known, to avoid reading every znode."""
         self._tree = tree
         self.value = self._sum(tree.records) & DIGEST_MASK if value is None else value
 
     def before(self, txn: Txn) -> None:
-        """The txn is about to be applied."""
+        """Subtract the znodes that the txn is about to change."""
         self.value -= self._sum(_touched(txn))
 
     def after(self, txn: Txn) -> int:
-        """The txn has been applied; returns the new digest."""
+        """Add the znodes that the txn has changed, and return the new digest."""
         self.value = self.value + self._sum(_touched(txn)) & DIGEST_MASK
         return self.value
 
@@ -139,7 +139,7 @@ class ApacheDigest:
 
 
 def _touched(txn: Txn) -> Iterable[bytes]:
-    """The znodes that a txn changes, creates or deletes, each once."""
+    """Return the paths that a txn changes, creates or deletes, each once."""
     if isinstance(txn, (SetDataTxn, SetAclTxn)):
         return (txn.path,)
     if isinstance(txn, (CreateTxn, DeleteTxn)):

@@ -1,7 +1,7 @@
-"""The requests that a learner has forwarded to an Apache leader, until the leader answers.
+"""Tracks the requests that a learner has forwarded to an Apache leader, until the leader replies.
 
-The leader answers in order: a write by the txn that all servers get, a sync by an empty packet, and the check of a
-returning session by that session's id.
+The leader replies in order: to a write with the txn that all servers get, to a sync with an empty packet, and to a
+session revalidation with that session's id.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
 }
 
 NEVER_DONE: Final = DeleteRequest(b"/", -1).encode()
-"""A delete that every leader refuses. Sent in place of an unreadable request, it takes a zxid and keeps the order."""
+"""A delete that every leader rejects. It replaces a malformed request, so that a zxid is used and order is kept."""
 
 
 class ForwardedRequests:
-    """The open requests of one connection. Methods return packets for the leader, and messages for the learner.
+    """The outstanding requests of one connection. Methods return packets for the leader or messages for the learner.
 
     Attributes:
-        are_open: whether a write waits for its txn.
+        are_open: Whether a write is waiting for its txn.
     """
 
     def __init__(self, replica: ReplicaState) -> None:
@@ -81,22 +81,20 @@ class ForwardedRequests:
     # --- writes -----------------------------------------------------------------------------------
 
     def forward(self, forward: Forward) -> Packet:
-        """A client's write."""
+        """Return the packet that forwards a client's write."""
         self._forwarded.append(forward)
         if not is_readable(forward.opcode, forward.body):
             self._unreadable.add(forward.ticket)
             forward = forward._replace(opcode=Opcode.DELETE, body=NEVER_DONE)
         if forward.opcode == Opcode.CREATE_SESSION:
-            # The password follows from the id: so the client is known at Apache's servers, too.
+            # Apache derives the password from the session id, so it is not sent.
             forward = forward._replace(body=forward.body[: CREATION.size - limits.PASSWORD_BYTES])
         elif forward.opcode == Opcode.CLOSE_SESSION:
             forward = forward._replace(body=b"")
         return _request(forward)
 
     def claim(self, index: int, translated: Translated, data: bytes) -> None:
-        """If a client of this server asked for the txn, note that the txn answers it; `index` is its place in the
-        segment.
-        """
+        """Claim the txn for the oldest forwarded write, if they match. `index` is its position in the segment."""
         forward = self._forwarded[0]
         if (forward.session_id, forward.xid) != (translated.session_id, translated.cxid):
             return
@@ -114,53 +112,53 @@ class ForwardedRequests:
         self._origins.tell(translated.zxid, forward.session_id, identities, forward.port)
 
     def take_claims(self) -> tuple[Claim, ...]:
-        """The requests that the segment answers which is about to be sealed."""
+        """Remove and return the claims for the segment that is about to be sealed."""
         claims, self._claims = tuple(self._claims), []
         return claims
 
     def take_notes(self) -> list[OriginNote] | tuple[()]:
-        """The notes for that segment, which say where these clients are."""
+        """Remove and return the origin notes for that segment."""
         return self._origins.take() if self._origins.notes else ()
 
     def logged(self, size: int) -> None:
-        """A segment of so many bytes is sealed."""
+        """Record that a segment of `size` bytes was sealed."""
         self._origins.is_due_again(size)
 
     # --- syncs ------------------------------------------------------------------------------------
 
     def sync(self, asking: SyncRequest) -> Packet:
-        """A client wants to see all that was committed by now."""
+        """Return the packet that forwards a client's sync."""
         self._syncs.append(asking.ticket)
         session_id = next(reversed(self._replica.attached), 0)
         return _request(Forward(0, 0, session_id, 0, Opcode.SYNC, _SYNC_ROOT, ()))
 
     def synced(self, zxid: int) -> Synced:
-        """All up to `zxid` was sent before the leader's answer. Raises ProtocolError."""
+        """Handle the reply to a sync, which follows all txns up to `zxid`. Raises ProtocolError if none is due."""
         if not self._syncs:
             raise ProtocolError("the leader answers a sync that nobody waits for")
         return Synced(SYNCED, self._syncs.popleft(), zxid)
 
-    # --- sessions that come back ------------------------------------------------------------------
+    # --- session revalidation ---------------------------------------------------------------------
 
     def revalidate(self, asking: Revalidate) -> Packet | Revalidated:
-        """A client wants its session back."""
+        """Return the packet that revalidates a session, or an immediate refusal if the password is wrong."""
         if asking.password != password_of(asking.session_id):
             return Revalidated(REVALIDATED, asking.ticket, 0)
         self._returning.append(asking)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(asking.session_id, asking.timeout_ms))
 
     def ask_for_nobody(self) -> Packet:
-        """Ask a question without an effect: all that the leader had for this server comes before the answer."""
+        """Return a no-op request. Its reply follows everything that the leader had queued for this server."""
         self._returning.append(None)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(_NO_SESSION, 0))
 
     @property
     def is_nobody_awaited(self) -> bool:
-        """Whether a question of `ask_for_nobody` is open: the answer to an earlier one says nothing of the last."""
+        """Whether a `barrier` is outstanding. The reply to an earlier one says nothing about the latest."""
         return None in self._returning
 
     def revalidated(self, data: bytes) -> Revalidated | None:
-        """The leader's answer; None for the one to `ask_for_nobody`. Raises ProtocolError."""
+        """Handle a REVALIDATE reply, and return None if it is a barrier's. Raises ProtocolError if it is unexpected."""
         session_id, is_valid = packets.validity(data)
         asking = self._returning.popleft() if self._returning else None
         if session_id != (_NO_SESSION if asking is None else asking.session_id):
@@ -174,7 +172,7 @@ def _request(forward: Forward) -> Packet:
 
 
 def is_readable(opcode: int, body: bytes) -> bool:
-    """Whether `body` is a request of this opcode. Apache's leader answers others out of turn, or never."""
+    """Return whether `body` parses for this opcode. Apache replies to malformed requests out of order, or never."""
     decode = _DECODERS.get(opcode)
     try:
         if decode is not None:

@@ -1,6 +1,6 @@
-"""Interprets between an Apache leader and zkstore's learner, which then follows it like any other leader.
+"""Adapts an Apache leader to zkstore's learner, which then follows it like any other leader.
 
-    Apache's leader says            the learner hears         the learner says        Apache's leader hears
+    Apache's leader sends           the learner gets          the learner sends       Apache's leader gets
     LEADERINFO                      NewEpoch                  Join                    OBSERVERINFO or FOLLOWERINFO first
                                     Truncate                  EpochAck, Position      ACKEPOCH
     SNAP and the tree               SnapshotBegin ...End      Position
@@ -10,13 +10,13 @@
     PING                            Ping                      Pong                    PING
     SYNC, REVALIDATE                Synced, Revalidated       SyncRequest, ...        REQUEST, REVALIDATE
 
-What comes before UPTODATE may be taken back by the next leader, so it is learned and not committed; and what was not
-seen committed here is cut off before this server joins. A tree arrives while it changes: what follows it is applied to
-it leniently (`tree`), and from NEWLEADER on it is exact.
+The next leader may discard txns that arrive before UPTODATE, so they are logged but not committed. Txns not known to be
+committed are truncated before this server joins. A snapshot is fuzzy, so the txns after it are applied leniently (see
+`tree`), and the tree is exact from NEWLEADER on.
 
-An observer learns a txn when it is committed. A follower without a vote learns it before: see `takeover.succession`.
+An observer receives a txn when it is committed. A non-voting follower gets it earlier; see `takeover.succession`.
 
-Pure: bytes and messages go in by `feed` and `take`, and are found in `to_leader` and `to_learner`.
+The adapter is pure. Input goes to `feed` and `from_learner`, and output collects in `to_leader` and `to_learner`.
 """
 
 from __future__ import annotations
@@ -72,34 +72,34 @@ PACKET_BYTES_MAX: Final = 64 << 20
 
 
 class StrangerError(ProtocolError):
-    """The leader is not of the ensemble that this server's data comes from."""
+    """The leader belongs to a different ensemble than this server's data."""
 
 
 class DoubtfulLeaderError(ProtocolError):
-    """The leader may have lost its quorum without knowing it, and would take back what may have been acknowledged."""
+    """The leader may have lost its quorum without noticing, and would discard txns that may be acknowledged."""
 
 
 class TakenNumberError(ProtocolError):
-    """A voter there has the id that this server chose, so the leader would mistake this server for that voter."""
+    """A voter in the ensemble has the id that this server chose, so the leader would confuse the two."""
 
 
 class Arriving(NamedTuple):
-    """A whole tree, exact as of `zxid`."""
+    """A complete tree from the leader, exact as of `zxid`."""
 
     tree: ApacheTree
     zxid: int
 
 
 class Interpreter:
-    """One connection with a leader.
+    """The protocol state of one connection to an Apache leader.
 
     Attributes:
-        to_leader, to_learner: what waits for each of them; the caller takes it from here.
-        epoch: the leader's, once it has said so.
-        arriving: a tree that the owner is to bring to the learner, as `arrival` has it; then it is None.
-        is_exact: each txn gets a segment of its own.
-        members: the leader's ensemble, as /zookeeper/config has it; b"" where it does not say (3.4).
-        barrier_zxid: the log's end when the answer to `ask_barrier` came; None before.
+        to_leader, to_learner: The pending output for each side, which the caller takes.
+        epoch: The leader's epoch, once it is known.
+        arriving: A snapshot that the owner must convert, pass to the learner, and then reset to None.
+        is_exact: Whether each txn gets its own segment.
+        members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
+        barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
     """
 
     def __init__(
@@ -113,9 +113,11 @@ class Interpreter:
         follows: bool = False,
         keeps_zxid: Callable[[int], int] = lambda epoch: 0,
     ) -> None:
-        """`ensemble_id` is given to the ensemble if it has none here yet. `expect` gets each txn's zxid, and the tree's
-        digest after it. With `wants_all` the leader is asked for its whole tree. The learner `follows` without a vote,
-        or observes. `keeps_zxid` says what of its log the leader of an epoch may not take back.
+        """Start the connection as an observer or, with `follows`, as a non-voting follower.
+
+        `ensemble_id` is used if this server has no id for the ensemble yet. `expect` is called with each txn's zxid and
+        the tree's digest after it. `wants_all` requests a full snapshot. `keeps_zxid` returns the zxid up to which the
+        leader of an epoch must not discard this server's log.
         """
         self.to_leader: list[bytes] = []
         self.to_learner: deque[LinkMessage] = deque()
@@ -135,7 +137,7 @@ class Interpreter:
         self._snapshot: SnapshotStream | None = None
         self._held: deque[Packet] | None = None
         self._join: Join | None = None
-        self._position: tuple[int, int] = (0, 0)  # of the learner's log, with all that it was sent
+        self._position: tuple[int, int] = (0, 0)  # the end of the learner's log, including all that it was sent
         self._joined_zxid = 0
         self._has_joined = self._has_named_leader = self._is_adopted = self._is_up_to_date = self._serves = False
         self._proposed: deque[bytes] = deque()
@@ -155,23 +157,23 @@ class Interpreter:
 
     @property
     def committed_zxid(self) -> int:
-        """What the leader has committed, as far as it was heard here."""
+        """The leader's commit point, as far as this server knows."""
         return self._uncommitted.committed_zxid
 
     @property
     def has_passed(self) -> bool:
-        """Whether all that came before the answer to `ask_barrier` is on disk."""
+        """Whether everything received before the reply to `send_barrier` is on disk."""
         return self.barrier_zxid is not None and self._uncommitted.durable_zxid >= self.barrier_zxid
 
     def ask_barrier(self) -> None:
-        """Ask the leader something without an effect, to know that all that it had sent before is here."""
+        """Send a no-op request, whose reply shows that everything the leader sent earlier has arrived."""
         self.barrier_zxid = None
         self.to_leader.append(self._errands.ask_for_nobody().encode())
 
     # --- from the leader --------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
-        """Bytes from the leader. Raises ProtocolError, and then the connection is to be closed."""
+        """Process bytes from the leader. After a ProtocolError, the connection must be closed."""
         if self._tree is not None or self._snapshot is not None:
             self._reassure()
         while True:
@@ -217,7 +219,7 @@ class Interpreter:
         elif kind == packets.INFORM_AND_ACTIVATE:
             self._inform(packet.zxid, data[8:])
         elif kind == packets.SYNC:
-            self._seal()  # All that was committed before the question was sent before this answer.
+            self._seal()  # Everything committed before the sync was sent before this reply.
             self.to_learner.append(self._errands.synced(min(self._position[0], self.committed_zxid)))
         elif kind == packets.REVALIDATE:
             answer = self._errands.revalidated(data)
@@ -234,7 +236,7 @@ class Interpreter:
         elif kind == packets.SNAP:
             self._zxid = packet.zxid
         elif kind == packets.TRUNC:
-            # Its log may have a gap, where it was itself sent a whole tree. If it is a stranger, its tree will tell.
+            # The leader's log may have a gap after a snapshot. A snapshot will show if it is another ensemble's.
             raise ProtocolError(
                 f"the leader asks this server to drop the txns after {packet.zxid:#x}, but all up to"
                 f" {self._position[0]:#x} was committed here"
@@ -258,7 +260,7 @@ class Interpreter:
             self._serve()
 
     def _ping(self, zxid: int) -> None:
-        """Once its history is whole, the learner answers pings: it knows which clients were active."""
+        """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
         if self._has_named_leader:
             self._pings.append(zxid)
             self.to_learner.append(Ping(PING, 0, 0))
@@ -267,7 +269,7 @@ class Interpreter:
             self._say(packets.PING, zxid, b"")
 
     def _reassure(self) -> None:
-        """Keep the learner from giving up its leader, which seems silent while a whole tree comes in."""
+        """Ping the learner, so that it does not time out while a snapshot is being received."""
         self._pings.append(None)
         self.to_learner.append(Ping(PING, 0, 0))
 
@@ -283,13 +285,13 @@ class Interpreter:
         self._learn(data)
 
     def _confirm_early(self, zxid: int) -> None:
-        """Acknowledge before a whole tree is on disk: the leader won't wait, and this ACK is no vote."""
+        """Acknowledge a txn before the snapshot is on disk. The leader will not wait, and this ACK is not a vote."""
         if self._follows:
             self._uncommitted.proposed(zxid)
             self._confirm(self._uncommitted.take_all())
 
     def _confirm(self, zxids: Iterable[int]) -> None:
-        """Acknowledge each txn in order, because the leader measures how long each one takes."""
+        """Acknowledge each txn in order, because the leader measures the latency of each."""
         for zxid in zxids:
             self._say(packets.ACK, zxid)
 
@@ -309,7 +311,7 @@ class Interpreter:
         return self._first_zxid + len(self._open) - 1 if self._open else self._position[0]
 
     def _learn(self, data: bytes) -> None:
-        """A txn that is committed, or may be."""
+        """Add a committed or proposed txn to the incoming snapshot, or else to the open segment."""
         if self._tree is not None:
             self._zxid = translation.replay(self._tree, self._zxid, data)
             return
@@ -335,7 +337,7 @@ class Interpreter:
             self._seal()
 
     def _seal(self) -> None:
-        """The learner gets what has gathered, as one segment."""
+        """Send the collected txns to the learner as one segment."""
         if not self._open:
             return
         tree, (zxid, crc) = self._replica.tree, self._position
@@ -358,27 +360,27 @@ class Interpreter:
         self._open, self._open_bytes = [], 0
 
     def _tell_committed(self) -> None:
-        """Tell the learner which of the segments that it has are committed."""
+        """Tell the learner which of its segments are committed."""
         if self._serves and (zxid := self._uncommitted.take_committed()):
             self.to_learner.append(Commit(COMMIT, zxid))
 
-    # --- the end of the history -------------------------------------------------------------------
+    # --- the end of synchronisation ---------------------------------------------------------------
 
     def _arrive(self) -> None:
-        """A whole tree replaces what is here, and that cannot be taken back: so it waits until a quorum has it, too."""
+        """Publish the received snapshot. Installing it is irreversible, so this waits until a quorum has it too."""
         if self._tree is not None:
             self.arriving = Arriving(self._tree, self._zxid)
             self._tree = None
             self._held = deque()
 
     def _name_leader(self) -> None:
-        """Txns of the leader's own epoch are learned after this."""
+        """Send NewLeader once. It must precede the txns of the leader's own epoch."""
         if not self._has_named_leader:
             self._has_named_leader = True
             self.to_learner.append(NewLeader(NEW_LEADER, self.epoch, *self._position))
 
     def _serve(self) -> None:
-        """All that was learned is committed, once both sides have said their part."""
+        """Send UpToDate, once the leader has sent UPTODATE and the learner has adopted the epoch."""
         if self._is_up_to_date and self._is_adopted and not self._serves:
             self._seal()
             self._serves = True
@@ -388,7 +390,7 @@ class Interpreter:
     # --- from the learner -------------------------------------------------------------------------
 
     def take(self, message: LinkMessage) -> None:
-        """Take a message from the learner to its leader."""
+        """Process a message from the learner to its leader."""
         match message:
             case Forward():
                 self.to_leader.append(self._errands.forward(message).encode())
@@ -421,7 +423,7 @@ class Interpreter:
                 raise AssertionError(f"{message!r:.80} is nothing that a learner says")
 
     def _found(self, zxid: int, crc: int) -> None:
-        """The learner's log ends there, on disk: ask for what follows, or go on with it."""
+        """Handle the learner's report of where its log ends: truncate it, ask the leader for more, or resume."""
         self._position = zxid, crc
         self._joined_zxid = zxid
         self._uncommitted.begin(zxid)
@@ -452,16 +454,16 @@ class Interpreter:
 
 
 class Uncommitted:
-    """What a learner has logged of an Apache leader's txns, and how much of that is committed.
+    """Tracks which of an Apache leader's txns are logged, acknowledged and committed.
 
-    An observer hears of a txn when it is committed. A follower hears of it before, even without a vote: it acknowledges
-    each txn once that is on disk, and hears of the commit later. zkstore's log knows only ends of segments, and such an
-    end is committed once its last txn is.
+    An observer receives a txn when it is committed. A follower, even without a vote, receives it earlier, acknowledges
+    it once it is on disk, and gets the commit later. zkstore's log commits only whole segments, so a segment is
+    committed once its last txn is.
 
     Attributes:
-        committed_zxid: as the leader has said.
-        durable_zxid: up to there the log is on disk.
-        may_confirm: the leader has heard that its history is here; it does not accept an ACK before that.
+        committed_zxid: The leader's commit point.
+        durable_zxid: The end of the log on disk.
+        may_confirm: Whether NEWLEADER has been acknowledged. The leader accepts no ACK for a txn before that.
     """
 
     def __init__(self) -> None:
@@ -473,43 +475,43 @@ class Uncommitted:
         self._newest_zxid = 0
 
     def begin(self, zxid: int) -> None:
-        """The log ends there, and all of it is committed."""
+        """Start from a log that ends at `zxid` and is fully committed."""
         self.committed_zxid = self.durable_zxid = zxid
         self._ends.clear()
 
     def proposed(self, zxid: int) -> None:
-        """A txn has come that is to be confirmed, once."""
+        """Record a proposal, which must be acknowledged exactly once."""
         if zxid > self._newest_zxid:
             self._newest_zxid = zxid
             self._unconfirmed.append(zxid)
 
     def sealed(self, last_zxid: int) -> None:
-        """A segment ends there that may not be committed."""
+        """Record the end of a segment that may not be committed yet."""
         self._ends.append(last_zxid)
 
     def commit(self, zxid: int) -> None:
-        """The leader has committed all txns up to `zxid`."""
+        """Record that the leader has committed all txns up to `zxid`."""
         self.committed_zxid = max(self.committed_zxid, zxid)
         if not self.may_confirm:
             while self._unconfirmed and self._unconfirmed[0] <= zxid:
                 self._unconfirmed.popleft()
 
     def take_committed(self) -> int:
-        """The newest end of a segment that has become committed; 0 if none has."""
+        """Return the newest segment end that was committed since the last call, or 0 if there is none."""
         newest = 0
         while self._ends and self._ends[0] <= self.committed_zxid:
             newest = self._ends.popleft()
         return newest
 
     def take_confirmed(self) -> list[int]:
-        """The txns that are on disk and not yet acknowledged to the leader."""
+        """Remove and return the zxids that are on disk and not yet acknowledged."""
         zxids = []
         while self.may_confirm and self._unconfirmed and self._unconfirmed[0] <= self.durable_zxid:
             zxids.append(self._unconfirmed.popleft())
         return zxids
 
     def take_all(self) -> list[int]:
-        """All txns that are not yet acknowledged, on disk or not."""
+        """Remove and return all unacknowledged zxids, whether or not they are on disk."""
         if not self.may_confirm:
             return []
         zxids = list(self._unconfirmed)

@@ -1,9 +1,9 @@
-"""Packets: all that a learner and its leader say to each other on Apache's quorum port, but for the snapshot's stream.
+"""Apache's QuorumPacket, which carries everything between a learner and its leader except the snapshot stream.
 
     int kind, long zxid, buffer data, vector of (ustring scheme, ustring id)
 
-They have no frame: only a packet's own lengths say where it ends. `PacketStream` finds the packets in what a connection
-brings. The functions at the end make the data of what a learner sends, and read that of the answers.
+Packets have no length prefix, so only their own fields show where they end. `PacketStream` splits a byte stream into
+packets. The functions at the end encode a learner's payloads and decode the leader's.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ ACK_EPOCH: Final = 18
 INFORM_AND_ACTIVATE: Final = 19
 
 PROTOCOL_VERSION: Final = 0x10000
-"""What ZooKeeper 3.4 and later speak; less would ask for the protocol of 3.3."""
+"""The version of ZooKeeper 3.4 and later. A lower value would select the protocol of 3.3."""
 
 NO_EPOCH: Final = -1
 """The epoch in the ACK_EPOCH of a learner without a vote."""
@@ -51,7 +51,7 @@ _VALIDITY: Final = Struct(">qB")
 
 
 class Packet(NamedTuple):
-    """One packet. Only a REQUEST has `identities`: (scheme, id) of all that its client has proved to be."""
+    """One packet. Only a REQUEST has `identities`, the (scheme, id) pairs of its client."""
 
     kind: int
     zxid: int
@@ -59,7 +59,7 @@ class Packet(NamedTuple):
     identities: tuple[tuple[str, str], ...] | None = None
 
     def encode(self) -> bytes:
-        """The packet as it goes on the wire."""
+        """Return the packet in wire format."""
         length = -1 if self.data is None else len(self.data)
         head = _HEAD.pack(self.kind, self.zxid, length) + (self.data or b"")
         if self.identities is None:
@@ -68,9 +68,9 @@ class Packet(NamedTuple):
 
 
 class PacketStream:
-    """The packets in the bytes of one connection, however they are cut.
+    """Parses packets from the bytes of one connection, in whatever chunks they arrive.
 
-    A packet's data may have `bytes_max`, and so may its identities together.
+    `bytes_max` limits a packet's data, and separately the total size of its identities.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -78,13 +78,13 @@ class PacketStream:
         self._window = ReceiveBuffer()
 
     def feed(self, data: bytes) -> None:
-        """Take what the connection has brought."""
+        """Add received bytes."""
         self._window.feed(data)
 
     def take(self) -> Packet | None:
-        """The next packet; None where more bytes are needed.
+        """Return the next packet, or None if more bytes are needed.
 
-        Raises PeerMessageError for a length that cannot be, as soon as it is there.
+        Raises PeerMessageError as soon as an invalid length arrives.
         """
         window = self._window
         end = window.at + _HEAD.size
@@ -110,11 +110,11 @@ class PacketStream:
         return None
 
     def rest(self) -> bytes:
-        """What has come after the last packet, and is forgotten here: a SNAP is followed by a stream of its own."""
+        """Remove and return the bytes after the last packet. A SNAP is followed by a stream in another format."""
         return self._window.rest()
 
     def _identities(self, data: bytes, at: int) -> tuple[tuple[tuple[str, str], ...] | None, int]:
-        """The identities that begin at `at` and where they end; or None, and the end of what is needed first."""
+        """Return the identities at `at` and their end offset. If incomplete, return None and the offset needed."""
         (count,) = unpack_int32(data, at)
         end_max = at + 4 + self._bytes_max
         if not 0 <= count <= self._bytes_max // 8:
@@ -139,37 +139,37 @@ class PacketStream:
 
 
 def learner_info(server_id: int, config_version: int = 0) -> bytes:
-    """The data of an OBSERVER_INFO or FOLLOWER_INFO. Every leader accepts version 0, none a newer than its own."""
+    """Encode an OBSERVER_INFO or FOLLOWER_INFO payload. Leaders accept config version 0, but none above their own."""
     return _LEARNER_INFO.pack(server_id, PROTOCOL_VERSION, config_version)
 
 
 def request(session_id: int, cxid: int, opcode: int, body: bytes) -> bytes:
-    """The data of a REQUEST: a client's write or sync. `body` is what the client sent after xid and opcode."""
+    """Encode a REQUEST payload for a client's write or sync. `body` is the request after its xid and opcode."""
     return _REQUEST.pack(session_id, cxid, opcode) + body
 
 
 def revalidation(session_id: int, timeout_ms: int) -> bytes:
-    """The data of a REVALIDATE, which asks whether the session of a returning client still lives."""
+    """Encode a REVALIDATE payload, which asks whether a reconnecting client's session is still alive."""
     return _SESSION.pack(session_id, timeout_ms)
 
 
 def heard(sessions: Iterable[tuple[int, int]]) -> bytes:
-    """The data of a PING's answer, never null: each session active since the last one, with its timeout in ms."""
+    """Encode a PING reply's payload, never null: each session active since the last one, with its timeout in ms."""
     return b"".join([_SESSION.pack(*session) for session in sessions])
 
 
-# --- what it is answered --------------------------------------------------------------------------
+# --- what the leader replies ----------------------------------------------------------------------
 
 
 class Validity(NamedTuple):
-    """The leader's answer to a REVALIDATE."""
+    """The leader's reply to a REVALIDATE."""
 
     session_id: int
     is_valid: bool
 
 
 def validity(data: bytes | None) -> Validity:
-    """Read the data of a REVALIDATE from the leader. Raises PeerMessageError."""
+    """Decode the payload of the leader's REVALIDATE. Raises PeerMessageError."""
     if data is None or len(data) != _VALIDITY.size:
         raise PeerMessageError(f"a session's validity has {_VALIDITY.size} bytes, not {len(data or b'')}")
     session_id, is_valid = _VALIDITY.unpack(data)

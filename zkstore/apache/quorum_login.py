@@ -1,6 +1,6 @@
-"""How a server logs in at another one of Apache's (quorum.auth.enableSasl), before anything else is said.
+"""SASL authentication on Apache's quorum port (quorum.auth.enableSasl), which precedes all other traffic.
 
-long magic, int status, buffer token       the learner begins, with an empty token
+Each packet is a long magic, an int status and a buffer token. The learner starts, with an empty token.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ _DIGEST_URI: Final = "zookeeper-quorum/zk-quorum-sasl-md5"
 
 
 class QuorumLogin:
-    """One user's log-in by DIGEST-MD5.
+    """The learner's side of one DIGEST-MD5 exchange.
 
     Attributes:
-        outgoing: what is to be sent.
-        is_done: both sides have proved themselves.
-        rest: what came after that.
+        outgoing: The bytes to send.
+        is_done: Whether both sides are authenticated.
+        rest: The bytes received after the exchange.
     """
 
     def __init__(self, user: str, password: str, nonce: str) -> None:
-        """`nonce` is fresh randomness, in letters and digits."""
+        """`nonce` is a fresh random string of letters and digits."""
         self.outgoing = _packet(b"")
         self.is_done = False
         self.rest = b""
@@ -39,7 +39,7 @@ class QuorumLogin:
         self._data = b""
 
     def feed(self, data: bytes) -> None:
-        """What the other server says. Raises PeerMessageError if it does not let this one in."""
+        """Process bytes from the leader. Raises PeerMessageError if authentication fails."""
         self._data += data
         while not self.is_done and len(self._data) >= _HEAD.size:
             magic, status, length = _HEAD.unpack_from(self._data)

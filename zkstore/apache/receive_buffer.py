@@ -1,12 +1,12 @@
-"""The bytes that a connection has received and that are not read yet."""
+"""A buffer for the bytes that a connection has received but not parsed yet."""
 
 from __future__ import annotations
 
 
 class ReceiveBuffer:
-    """`data[at:]` is what comes next, and more may wait after it. The reader moves `at`, and calls `has` for more.
+    """The next unread bytes are `data[at:]`. The reader advances `at`, and calls `has` when it needs more.
 
-    Pieces are joined only once they hold what is asked for, so that a long record is copied once, however it is cut.
+    Chunks are joined only once enough bytes have arrived, so a long record is copied only once.
     """
 
     __slots__ = ("_later", "_later_bytes", "at", "data")
@@ -18,12 +18,12 @@ class ReceiveBuffer:
         self._later_bytes = 0
 
     def feed(self, data: bytes) -> None:
-        """Take what has come."""
+        """Add received bytes."""
         self._later.append(data)
         self._later_bytes += len(data)
 
     def has(self, count: int) -> bool:
-        """Whether the next `count` bytes have come. They are then in `data` after `at`; the call may change both."""
+        """Return whether `count` more bytes have arrived, and if so put them in `data[at:]`. Both may change."""
         missing = count - len(self.data) + self.at
         if missing > 0:
             if missing > self._later_bytes:

@@ -1,7 +1,7 @@
-"""Whether a tree that arrives from an ensemble is a later state of this server's tree.
+"""Checks that a snapshot from an Apache leader is a later state of this server's tree.
 
-Apache's servers do not say which ensemble they belong to. But every znode there that was created before this tree's
-zxid must be in this tree, with the same zxid and time of creation.
+Apache's servers do not identify their ensemble. But every znode in the snapshot that was created at or before this
+tree's zxid must exist in this tree, with the same czxid and ctime.
 """
 
 from __future__ import annotations
@@ -15,14 +15,15 @@ _OF_EVERY_SERVER = b"/zookeeper"
 
 
 def holds_something(tree: Tree) -> bool:
-    """Whether there is anything but what every server has from the start."""
+    """Return whether the tree has any znodes besides the built-in ones."""
     return any(not path.startswith(_OF_EVERY_SERVER) for path in tree.records if path != ROOT)
 
 
 def refuse_stranger(local: Tree, arriving: Arriving, *, is_known: bool = False) -> None:
-    """Raise StrangerError unless something shows that the arriving tree continues this server's.
+    """Raise ForeignEnsembleError unless there is evidence that the snapshot continues this server's tree.
 
-    If the ensemble `is_known`, its tree only has to be no older: it may come just because the trees differ.
+    If the ensemble `is_known`, the snapshot only has to be at least as new, because it may have been requested to
+    repair a difference.
     """
     remote, zxid = arriving
     if zxid < local.zxid:

@@ -1,8 +1,8 @@
-"""Which ephemerals end with a session, where a leader does not say it.
+"""Finds the ephemerals that a closeSession deletes, for leaders that do not list them.
 
-Leaders of 3.5 do not, nor do later ones with `zookeeper.closeSessionTxn.enabled=false`, which is how an ensemble is
-brought from 3.5 to 3.6. zkstore's log names every znode that goes, so the names have to be found before a txn is
-logged: in the tree, and in what was learned and is not applied yet.
+ZooKeeper 3.5 does not list them. Neither do later versions with `zookeeper.closeSessionTxn.enabled=false`, the setting
+for upgrading from 3.5 to 3.6. zkstore's log names every deleted znode, so the paths must be found before the txn is
+logged, from the tree and from the txns that are not applied yet.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from zkstore.replica.state import ReplicaState
 
 
 class SessionEphemerals:
-    """Must see every learned txn in order, except those that only set data."""
+    """Tracks the unapplied changes to ephemerals. It must see every learned txn in order, except setData."""
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
         self._later: deque[tuple[int, bytes, int]] = deque()  # zxid, path, and its owner or 0
 
     def learned(self, translated: Translated) -> Txn:
-        """The txn as it is to be logged and applied."""
+        """Return the txn to log and apply, with the paths of a closeSession filled in."""
         zxid, txn = translated.zxid, translated.txn
         later, applied_zxid = self._later, self._replica.tree.zxid
         while later and later[0][0] <= applied_zxid:
@@ -40,7 +40,7 @@ class SessionEphemerals:
         return txn
 
     def _by(self, session_id: int) -> tuple[bytes, ...]:
-        """The ephemerals that a session has after all that was learned."""
+        """Return the ephemerals that a session owns after all learned txns."""
         paths = dict(self._replica.tree.ephemerals.get(session_id, {}))
         for _, path, owner in self._later:
             if owner == session_id:

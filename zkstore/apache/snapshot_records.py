@@ -1,9 +1,9 @@
-"""What every snapshot of Apache's holds between its head and its end, in a file as on the quorum port:
+"""Reads the body of an Apache snapshot, which has the same format in a file and on the quorum port:
 
 int count of sessions, each: long id, int timeout in ms
 int count of ACLs, each: long key, vector of ACL
 znodes, parents before children, each: string path, buffer data, long key of the ACL, StatPersisted
-string "/", which ends them
+string "/", which ends the znodes
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ _MISSES_MAX: Final = 7
 
 
 class ByteWindow(Protocol):
-    """Part of a stream: `data[at:]` is what comes next."""
+    """A window on a stream. The next unread bytes are `data[at:]`."""
 
     data: bytes
     at: int
 
 
 def read(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator[int]:
-    """Read all of it into the tree.
+    """Read the whole body into the tree.
 
-    Yields whenever the window's owner has to see to it that so many bytes follow `at`; they may be in other `data`.
-    Raises ProtocolError for what no server writes; `at` is then the beginning of what holds it.
+    The generator yields a byte count whenever the caller must make that many bytes available after `at`. The caller may
+    replace `data` to do so. Raises ProtocolError for invalid input, with `at` at the start of the invalid item.
     """
     yield from read_up_to_znodes(window, tree, field_bytes_max)
     yield from _read_znodes(window, tree, field_bytes_max)
 
 
 def read_up_to_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator[int]:
-    """As `read`, but only the sessions and the ACLs."""
+    """Like `read`, but stop after the sessions and the ACLs."""
     yield from _read_sessions(window, tree)
     yield from _read_acls(window, tree, field_bytes_max)
 
@@ -83,11 +83,11 @@ def _read_acls(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> It
 
 
 def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator[int]:
-    """A million times through this loop: the window is looked into directly, and asked only for more."""
+    """Read the znodes. This is the hot loop, so it accesses the window directly and yields only for more bytes."""
     load, nodes, unpack = tree.load, tree.nodes, unpack_int32
     data, start = window.data, window.at
-    last_bytes = 0  # of the znode before
-    misses = skips = 0  # To look for alike ones in vain each time would cost more than they save.
+    last_bytes = 0  # the size of the previous znode
+    misses = skips = 0  # Back off after misses: failed searches for uniform runs cost more than they save.
     while True:
         path_at = end = start + 4
         if end <= len(data):
@@ -116,7 +116,7 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
                         raise ProtocolError(f"the znode {path[:80]!r} comes before its parent")
                     load(path, data[path_end:end])
                     before, start = start, end
-                    if end - before == last_bytes:  # as many more may be
+                    if end - before == last_bytes:  # a uniform run may follow
                         if skips:
                             skips -= 1
                         else:

@@ -1,4 +1,4 @@
-"""The tree that a leader sends after a SNAP packet: what every snapshot holds, and the string "BenWasHere"."""
+"""Reads the tree that a leader sends after a SNAP packet: a snapshot's body, then the string "BenWasHere"."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ _END: Final = b"\0\0\0\x0aBenWasHere"
 
 
 class SnapshotStream:
-    """Reads one such tree, however its bytes are cut.
+    """Parses one snapshot, in whatever chunks its bytes arrive.
 
     Attributes:
-        tree: what has been read of it so far. It is fuzzy: of txns after the SNAP's zxid, it may hold any part.
-        rest: what followed the end mark, for the reader of packets.
+        tree: The tree read so far. It is fuzzy: it may include any part of the txns after the SNAP's zxid.
+        rest: The bytes after the end marker, which belong to the next packets.
     """
 
     def __init__(self, bytes_max: int) -> None:
-        """A path, a znode's data and a field of an ACL may each have `bytes_max`."""
+        """`bytes_max` limits each path, each znode's data and each field of an ACL."""
         self.tree = ApacheTree()
         self.rest = b""
         self._window = ReceiveBuffer()
@@ -30,7 +30,7 @@ class SnapshotStream:
         self._needed = 0
 
     def feed(self, data: bytes) -> bool:
-        """Take received bytes; True once the tree is complete. Raises ProtocolError for what no leader sends."""
+        """Add received bytes, and return whether the tree is complete. Raises ProtocolError for invalid input."""
         self._window.feed(data)
         while self._window.has(self._needed):
             needed = next(self._needs, None)

@@ -1,4 +1,4 @@
-"""Translates the txn in a leader's PROPOSAL or INFORM into the form that the log keeps and `model.apply` applies."""
+"""Translates the txn in an Apache leader's PROPOSAL or INFORM into a zkstore txn, for the log and `model.apply`."""
 
 from __future__ import annotations
 
@@ -39,16 +39,16 @@ from zkstore.model.txns import (
 from zkstore.wire.jute import Reader
 
 _SET_END: Final = Struct(">iiQ")
-"""A setData's version, and the digest after it: its version and itself."""
+"""The end of a setData: the znode's version, the digest's version and the digest."""
 
 
 class Translated(NamedTuple):
-    """One txn.
+    """A translated txn with its header fields.
 
     Attributes:
-        txn: in zkstore's form.
-        digest: Apache's digest of the whole tree after it; None where the leader sends none.
-        lists_paths: False for a closeSession that does not say which ephemerals go. `SessionEphemerals` finds them.
+        txn: The txn in zkstore's form.
+        digest: Apache's digest of the tree after it, or None if the leader sends none.
+        lists_paths: False for a closeSession that does not list its ephemerals. `SessionEphemerals` finds them.
     """
 
     zxid: int
@@ -60,12 +60,12 @@ class Translated(NamedTuple):
 
 
 def translate(body: bytes) -> Translated:
-    """The data of a PROPOSAL or INFORM. Raises ProtocolError for what cannot be read or is not known."""
+    """Translate the payload of a PROPOSAL or INFORM. Raises ProtocolError if it is malformed or unknown."""
     return _plain_set(body) or _translate(body)
 
 
 def _plain_set(body: bytes) -> Translated | None:
-    """A setData with a digest, as most txns are, at less than half the cost; None for anything else."""
+    """Translate the most common txn, a setData with a digest, on a fast path. Return None for any other."""
     size, path_at = len(body), apache_txns.HEADER_BYTES + INT32.size
     if size < path_at:
         return None
@@ -105,8 +105,10 @@ def _translate(body: bytes) -> Translated:
 
 
 def replay(tree: ApacheTree, zxid: int, body: bytes) -> int:
-    """Have the txn in a tree that is still Apache's and as of `zxid`, unless it has it; the newest zxid then. Raises
-    ProtocolError as `translate` does."""
+    """Apply a txn to an Apache tree that is at `zxid`, unless the txn is not newer. Return the resulting zxid.
+
+    Raises ProtocolError as `translate` does.
+    """
     try:
         header = apache_txns.header_of(body)
         if header.zxid > zxid:
@@ -121,11 +123,11 @@ def _unfollowed(error: DamageError) -> PeerMessageError:
 
 
 class _Collector:
-    """The `Verbs` that collect what an Apache txn does, in zkstore's form.
+    """A `TxnVisitor` that collects the effects of an Apache txn in zkstore's form.
 
     Attributes:
-        changes: of znodes, in order.
-        whole: a txn that is none of these.
+        changes: The changes to znodes, in order.
+        whole: The txn, if it is a session or error txn instead.
     """
 
     def __init__(self, header: Header) -> None:
@@ -172,7 +174,7 @@ class _Collector:
 
 
 def failed_codes(body: bytes) -> tuple[int, ...]:
-    """The error code of each operation of a failed multi, as its client gets them; none for any other txn."""
+    """Return the error code of each operation in a failed multi, as its client gets them, or () for other txns."""
     if apache_txns.header_of(body).kind != apache_txns.MULTI:
         return ()
     parts = Reader(body, apache_txns.HEADER_BYTES).vector(lambda each: (each.int32(), each.buffer())) or ()

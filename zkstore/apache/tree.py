@@ -1,12 +1,12 @@
-"""Apache's tree while its files are read: znodes as they stand in a snapshot, and what txns do to them.
+"""Apache's tree while it is being loaded: the znodes of a snapshot, and the replay of txns on them.
 
-A snapshot is *fuzzy*: the server went on while it was written, so it holds everything up to the zxid in its name and
-some of what came after it. Replaying all txns since then arrives at the exact tree because each of the verbs below may
-be repeated, and none of them minds what is there, or gone, already:
+A snapshot is *fuzzy*, because the server kept running while it was written. It holds everything up to the zxid in its
+name, and some later changes. Replaying all later txns still yields the exact tree, because each operation is idempotent
+and tolerates znodes that already exist or are already gone:
 
-- a child's creation raises its parent's cversion and pzxid, never lowers them, and does so where the child exists, too;
-- a deletion tells the parent even where the child is gone;
-- an ACL is what the txn says, also of a znode that exists: the one that the snapshot refers to may not be in it.
+- A create never lowers the parent's cversion and pzxid, and raises them even if the child already exists.
+- A delete updates the parent even if the child is already gone.
+- A create sets the ACL even of an existing znode, because the snapshot may lack the ACL that the znode refers to.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OPEN_ACL_KEY: Final = -1
 _STAT: Final = Struct(">qqqqiiiqqq")
 _LENGTHS: Final = Struct(">ii")
 _OPEN_KEY_BYTES: Final = b"\xff" * 8
-_FOUND_NOWHERE: Final = (0x7FFFFFFF).to_bytes(8, "big")  # in place of a key that no ACL has
+_FOUND_NOWHERE: Final = (0x7FFFFFFF).to_bytes(8, "big")  # replaces an invalid key, and matches no ACL
 _NO_OWNER: Final = bytes(8)
 _NO_COUNTERS: Final = bytes(16)  # created, aversion, owner
 _NO_KEY: Final = bytes(4)
@@ -36,11 +36,11 @@ UNCOUNTED: Final = b"/zookeeper/"
 
 
 class RawStat(NamedTuple):
-    """What follows a raw znode's data, which stands after its length, -1 for null.
+    """The Stat that follows a raw znode's length-prefixed data.
 
-    It has the form of zkstore's Stat, so that nearly every znode is its own record already. Two things are Apache's:
-    the children ever `created` stand in place of the cversion, and the key of an ACL in place of the two lengths; with
-    the open ACL, these stand there as a childless znode has them.
+    It has the layout of zkstore's Stat, so that nearly every raw znode is already a valid record. Two fields differ.
+    `created`, the number of children ever created, replaces cversion. The ACL's key replaces dataLength and
+    numChildren, except for the open ACL, where they have the values of a childless znode.
     """
 
     czxid: int
@@ -56,25 +56,25 @@ class RawStat(NamedTuple):
 
     @property
     def acl_key(self) -> int:
-        """The ACL's key; `OPEN_ACL_KEY` for the open one. Lengths end with 32 zero bits, and a key never does."""
+        """The ACL's key, or `OPEN_ACL_KEY`. The two lengths end with 32 zero bits, which a key never does."""
         return self.acl_or_lengths if self.acl_or_lengths & 0xFFFFFFFF else OPEN_ACL_KEY
 
     def encode(self) -> bytes:
-        """As it stands in a raw znode."""
+        """Return the Stat as it is stored in a raw znode."""
         return _STAT.pack(*self)
 
 
 class ApacheTree:
-    """All znodes and sessions, as of whatever was read so far.
+    """The znodes and sessions that have been read so far.
 
     Attributes:
-        nodes: path to raw znode; see `RawStat`. The root's path is b"".
-        acls: by key. Those of a snapshot have keys from 1 up, those of txns get keys from -2 down.
-        sessions: session id to timeout in ms.
+        nodes: The raw znodes by path; see `RawStat`. The root's path is b"".
+        acls: The ACLs by key. A snapshot's keys count up from 1, and those from txns count down from -2.
+        sessions: The timeout in ms of each session.
         digest: Apache's digest of the tree, version 2.
-        odd: where raw znodes may differ from zkstore's records: with children, owners and ACLs.
-        plain_digest, plain_bytes: what all others add to zkstore's digest of the tree, and the lengths of their paths
-            and data: to look at each once more, when it has left the processor's cache, takes longer than to read it.
+        odd: The paths whose raw znodes may differ from zkstore's records, because of children, owners or ACLs.
+        plain_digest, plain_bytes: zkstore's digest of all other znodes, and the size of their paths and data.
+            They are summed during loading, while each znode is still in the CPU cache.
     """
 
     def __init__(self) -> None:
@@ -88,19 +88,18 @@ class ApacheTree:
         self._owned: dict[bytes, set[bytes]] = {}
 
     def load(self, path: bytes, written: bytes) -> None:
-        """Take a znode as it stands in a snapshot: data after its length, key of the ACL, and `RawStat` without one.
+        """Add a znode in snapshot format: length-prefixed data, the ACL's key, and the remaining Stat fields.
 
-        Raises ProtocolError for one that is there already.
+        Raises ProtocolError if the znode already exists.
         """
         at = len(written) - STAT_BYTES
         shared = acl_or_lengths(written[at : at + 8], at - INT32.size)
         self._add(path, written[:at] + written[at + 8 : -8] + shared + written[-8:])
 
     def load_alike(self, paths: Sequence[bytes], raws: Sequence[bytes], digest: int, plain_digest: int) -> None:
-        """Take some raw znodes that never had a child nor an owner; what they add to the two digests.
+        """Add a batch of raw znodes that never had a child or an owner, and their share of the two digests.
 
-        They have one ACL, their paths are of one length, and so are they. Raises ProtocolError for one that is there
-        already.
+        They must have the same ACL, path length and size. Raises ProtocolError if one already exists.
         """
         count = len(self.nodes) + len(paths)
         self.nodes.update(zip(paths, raws, strict=True))
@@ -128,7 +127,7 @@ class ApacheTree:
                 del self._owned[raw[-24:-16]]
 
     def set_apart(self, path: bytes) -> None:
-        """Count a znode as `odd`."""
+        """Add a znode to `odd`, and remove it from the plain totals."""
         if path not in self.odd:
             self.odd.add(path)
             self._count_plain(path, self.nodes[path], -1)
@@ -150,7 +149,7 @@ class ApacheTree:
         self.plain_digest += sign * digest_of(path, raw)
         self.plain_bytes += sign * _plain_bytes(path, raw)
 
-    # --- what txns do -----------------------------------------------------------------------------
+    # --- replaying txns ---------------------------------------------------------------------------
 
     def create(
         self,
@@ -162,9 +161,10 @@ class ApacheTree:
         owner: int,
         parent_cversion: int,
     ) -> None:
-        """A new znode, or one that is there already and keeps all but its ACL.
+        """Create a znode, or only update its ACL if it already exists.
 
-        `parent_cversion` is what the parent has stored afterwards; -1, in logs from before 3.4, is one more than now.
+        `parent_cversion` is the parent's stored cversion afterwards. Logs from before 3.4 have -1, which means one more
+        than the current value.
         """
         parent = path.rpartition(b"/")[0]
         above = self.nodes.get(parent)
@@ -203,7 +203,7 @@ class ApacheTree:
             self._replace(path, before, content, stat._replace(mzxid=zxid, mtime_ms=time_ms, version=version))
 
     def rewrite(self, path: bytes, data: bytes) -> None:
-        """Other data for a znode that is there, and no other change."""
+        """Replace an existing znode's data without changing its Stat."""
         before = self.nodes[path]
         self._replace(path, before, *split(with_data(before, data)))
 
@@ -218,7 +218,7 @@ class ApacheTree:
         self.sessions[session_id] = timeout_ms
 
     def close_session(self, zxid: int, session_id: int, paths: Iterable[bytes] | None) -> None:
-        """A session's end: the znodes that the txn lists, if it does, and any others that the session owns here."""
+        """Close a session. Delete the znodes that the txn lists, and any others that the session owns here."""
         self.sessions.pop(session_id, None)
         for path in paths or ():
             self.delete(zxid, path)
@@ -226,20 +226,20 @@ class ApacheTree:
             self.delete(zxid, path)
 
     def refuse(self, code: int) -> None:
-        """A failed request changes nothing."""
+        """Do nothing, because a failed request changes nothing."""
 
     def acl_key(self, acl: tuple[Acl, ...]) -> int:
-        """The key under which an ACL is kept."""
+        """Return the key of an ACL, assigning a new one if necessary."""
         key = self._keys.get(acl)
         if key is None:
             key = self._keys[acl] = -1 - len(self._keys)
             self.acls[key] = acl
         return key
 
-    # --- what is there ----------------------------------------------------------------------------
+    # --- queries ----------------------------------------------------------------------------------
 
     def orphans(self) -> list[bytes]:
-        """Ephemerals whose session is gone."""
+        """Return the ephemerals whose session is gone."""
         orphans: list[bytes] = []
         for owner_bytes, paths in self._owned.items():
             owner = int.from_bytes(owner_bytes, "big", signed=True)
@@ -248,16 +248,16 @@ class ApacheTree:
         return sorted(orphans)
 
     def newest_zxid(self) -> int:
-        """The highest one in any Stat. What lies below /zookeeper does not count: a server writes it by itself."""
+        """Return the highest zxid in any Stat, except below /zookeeper, which servers write without txns."""
         counted = (raw for path, raw in self.nodes.items() if not path.startswith(UNCOUNTED))
         return int.from_bytes(max([max(raw[-60:-52], raw[-8:]) for raw in counted], default=b""), "big")
 
     @property
     def wrapped_digest(self) -> int:
-        """The digest as 64 bits."""
+        """The digest truncated to 64 bits."""
         return self.digest & _MASK
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _replace(self, path: bytes, before: bytes, content: bytes, stat: RawStat) -> None:
         self.set_apart(path)
@@ -266,13 +266,15 @@ class ApacheTree:
 
 
 def is_ttl(owner: int) -> bool:
-    """Whether an owner marks a TTL znode: 0xff, two bytes that say which feature this is, 0 for TTL, and the TTL."""
+    """Return whether an owner marks a TTL znode: 0xff, then two feature bytes that are 0 for TTL, then the TTL."""
     return (owner & _MASK) >> 40 == 0xFF0000
 
 
 def node_digest(path: bytes, raw: bytes) -> int:
-    """A znode's share of the digest: CRC-32 of path, data and Stat, with the pzxid in third place; none of what lies
-    below /zookeeper."""
+    """Return a znode's share of Apache's digest: the CRC-32 of its path, data and Stat, with pzxid as third field.
+
+    Znodes below /zookeeper contribute 0.
+    """
     if path.startswith(UNCOUNTED):
         return 0
     return crc32(raw[-52:-16], crc32(raw[-8:], crc32(raw[4:-52], crc32(path))))
@@ -283,13 +285,13 @@ def _plain_bytes(path: bytes, raw: bytes) -> int:
 
 
 def split(raw: bytes) -> tuple[bytes, RawStat]:
-    """Data after its length, and the rest."""
+    """Split a raw znode into its length-prefixed data and its Stat."""
     at = len(raw) - STAT_BYTES
     return raw[:at], RawStat(*_STAT.unpack_from(raw, at))
 
 
 def with_data(raw: bytes, data: bytes | None) -> bytes:
-    """A raw znode with other data, and all else as it is."""
+    """Return a raw znode with its data replaced."""
     content, (_, stat) = _content(data), split(raw)
     return content + stat._replace(acl_or_lengths=_acl_or_lengths(stat.acl_key, content)).encode()
 
@@ -299,7 +301,7 @@ def _content(data: bytes | None) -> bytes:
 
 
 def acl_or_lengths(key: bytes, data_bytes: int) -> bytes:
-    """What stands in a raw znode for the key of its ACL, as a snapshot has it."""
+    """Convert a snapshot's ACL key to the `acl_or_lengths` field of a raw znode."""
     if key == _OPEN_KEY_BYTES:
         return _LENGTHS.pack(data_bytes, 0)
     return _FOUND_NOWHERE if key.endswith(_NO_KEY) else key

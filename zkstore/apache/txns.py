@@ -1,7 +1,7 @@
-"""Apache's transaction records: what log entries, proposals and informs hold, and what each of them does.
+"""Decodes Apache's transaction records, as found in log entries, proposals and informs.
 
-A body is a TxnHeader, a record by its type, which some types lack, and since 3.6 mostly a TxnDigest: the tree's digest
-after this txn. Nothing says where the record ends but its own fields.
+A body has a TxnHeader, then a record that depends on the type and may be absent. Since 3.6 a TxnDigest usually follows,
+with the tree's digest after this txn. The record has no length prefix, so only its fields show where it ends.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ HEADER: Final = Struct(">qiqqi")
 HEADER_BYTES: Final = HEADER.size
 _DIGEST: Final = Struct(">iQ")
 DIGEST_VERSION: Final = 2
-"""Of a digest. It also tells one from a list of paths, which in as many bytes could not have two elements."""
+"""The digest format. It also distinguishes a digest from a list of paths, which could not fit two in that size."""
 
 
 class Header(NamedTuple):
@@ -49,7 +49,7 @@ class Header(NamedTuple):
 
 
 class Verbs(Protocol):
-    """What a txn can do. `ApacheTree` carries it out, and `translation` collects it."""
+    """The operations that a txn can perform. `ApacheTree` applies them, and `translation` collects them."""
 
     def create(
         self,
@@ -61,38 +61,38 @@ class Verbs(Protocol):
         owner: int,
         parent_cversion: int,
     ) -> None:
-        """A new znode; its parent has had so many children then, or one more than before for -1."""
+        """Create a znode. `parent_cversion` is the parent's total of created children, or -1 for one more."""
 
     def delete(self, zxid: int, path: bytes) -> None:
-        """A znode's end."""
+        """Delete a znode."""
 
     def set_data(self, zxid: int, time_ms: int, path: bytes, data: bytes | None, version: int) -> None:
-        """New data under this version."""
+        """Set a znode's data and version."""
 
     def set_acl(self, path: bytes, acl: tuple[Acl, ...], aversion: int) -> None:
-        """A new ACL under this aversion."""
+        """Set a znode's ACL and aversion."""
 
     def open_session(self, session_id: int, timeout_ms: int) -> None:
-        """A new session."""
+        """Open a session."""
 
     def close_session(self, zxid: int, session_id: int, paths: Iterable[bytes] | None) -> None:
-        """A session's end, and that of its ephemerals; None where the txn does not list them."""
+        """Close a session and delete its ephemerals. `paths` is None if the txn does not list them."""
 
     def refuse(self, code: int) -> None:
-        """A request failed with this code: nothing happens."""
+        """Record that a request failed with this code."""
 
 
 def header_of(body: bytes) -> Header:
-    """The header of a log entry. Raises DamageError for a body that is too short."""
+    """Decode the header of a log entry. Raises DamageError if the body is too short."""
     if len(body) < HEADER_BYTES:
         raise DamageError(f"an entry of {len(body)} bytes is shorter than its header")
     return Header(*HEADER.unpack_from(body))
 
 
 def apply(tree: Verbs, header: Header, body: bytes) -> int | None:
-    """Do to the tree what the body says; returns the digest that it names, if any.
+    """Decode a txn and perform its operations on `tree`. Return its digest, if it has one.
 
-    Raises DamageError for an unknown type, and ProtocolError where the record ends before its last field.
+    Raises DamageError for an unknown type, and ProtocolError for a truncated record.
     """
     reader = Reader(body, HEADER_BYTES)
     step = _STEPS.get(header.kind)
@@ -111,7 +111,7 @@ def apply(tree: Verbs, header: Header, body: bytes) -> int | None:
 def _create(tree: Verbs, header: Header, reader: Reader) -> None:
     path, data, acl = _path(reader), reader.buffer(), _acl(reader)
     owner = header.session_id if reader.boolean() else 0
-    parent_cversion = reader.int32() if reader.remaining else -1  # before 3.4 there was none
+    parent_cversion = reader.int32() if reader.remaining else -1  # absent before 3.4
     tree.create(header.zxid, header.time_ms, path, data, acl, owner, parent_cversion)
 
 
@@ -149,7 +149,7 @@ def _error(tree: Verbs, header: Header, reader: Reader) -> None:
 
 
 def _multi(tree: Verbs, header: Header, reader: Reader) -> None:
-    """All of its elements happen, or with one that failed among them none."""
+    """Perform all operations of a multi, or none if one of them failed."""
     parts = reader.vector(lambda each: (each.int32(), each.buffer())) or ()
     failed = next((content for kind, content in parts if kind == ERROR), None)
     if failed is not None:
@@ -169,7 +169,7 @@ def _create_session(tree: Verbs, header: Header, reader: Reader) -> None:
 
 
 def _close_session(tree: Verbs, header: Header, reader: Reader) -> None:
-    """Before 3.6 no paths are listed, and later where that was switched off; a digest may follow all the same."""
+    """The list of paths is absent before 3.6, or if it is disabled. A digest may follow in either case."""
     paths = None
     if reader.remaining and not _is_digest(reader):
         paths = [path for path in reader.vector(Reader.buffer) or () if path is not None]
@@ -215,7 +215,7 @@ def _acl(reader: Reader) -> tuple[Acl, ...]:
 
 
 def acl_of(entries: tuple[tuple[int, bytes | None, bytes | None], ...] | None) -> tuple[Acl, ...]:
-    """An ACL as it stands in the files; null is the open one."""
+    """Convert an ACL from Apache's files. Null means the open ACL."""
     if entries is None:
         return OPEN_ACL
     acl = tuple([Acl(perms, java_text(scheme), java_text(id_)) for perms, scheme, id_ in entries])
@@ -223,7 +223,7 @@ def acl_of(entries: tuple[tuple[int, bytes | None, bytes | None], ...] | None) -
 
 
 def java_text(raw: bytes | None) -> str:
-    """A string of Apache's files, where characters beyond U+FFFF may be two surrogates of three bytes each."""
+    """Decode a string from Apache's files, where a character above U+FFFF may be two three-byte surrogates."""
     if raw is None:
         return ""
     for errors in ("strict", "surrogatepass", "replace"):

@@ -1,8 +1,7 @@
-"""What the data is, without any of the outside world: no I/O, no clock, no randomness.
+"""The data model: znodes and their Stat, paths, ACLs, txns and their effect on the tree, watches and sessions.
 
-Belongs here: znodes and their Stat, paths, ACLs, txns and what they do to the tree, watches, sessions.
-Does not belong here: bytes of the protocol (`wire`), deciding whether a request may happen (`replica`), the disk
-(`storage`).
+The package is pure: it has no I/O, clock or randomness. Encoding is in `wire`, request validation in `replica`, and
+persistence in `storage`.
 
-Read in this order: `stat`, `record`, `tree`, `txns`, `apply`; then `capture`, `paths`, `acl`, `watches`, `sessions`.
+Start with `stat`, `record`, `tree`, `txns` and `apply`. Then read `capture`, `paths`, `acl`, `watches` and `sessions`.
 """

@@ -1,8 +1,8 @@
-"""Access control: ACL entries, identities, which ACLs may be stored, and what each identity may do.
+"""Access control: ACL entries, identities, ACL validation and permission checks.
 
-Each scheme is one row of `_PROVIDERS`: which ids an ACL may hold, and which identities they match. `world`, `auth`
-and `super` have no row; `fix_up` and `allows` say what they mean. How identities get onto a connection by an auth
-packet is `authenticate`; TLS and SASL add theirs elsewhere.
+Each scheme has a row in `_PROVIDERS`, which defines its valid ids and the identities that they match. `world`, `auth`
+and `super` have no row; `fix_up` and `allows` handle them. `authenticate` derives identities from an auth packet, while
+TLS and SASL add theirs elsewhere.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ALL: Final = 31
 
 
 class Acl(NamedTuple):
-    """One entry of an ACL: whom it concerns and what they may do. `perms` is stored as given, unknown bits included.
+    """One entry of an ACL: an identity and its permissions. `perms` is stored as given, including unknown bits.
 
         await client.create("/open", acl=(Acl(1, "world", "anyone"), Acl(31, "auth", "")))
 
@@ -40,7 +40,7 @@ class Acl(NamedTuple):
 
 
 class Identity(NamedTuple):
-    """An identity that a connection has proved: a scheme, and an id within it."""
+    """An authenticated identity of a connection: a scheme, and an id within that scheme."""
 
     scheme: str
     id: str
@@ -51,31 +51,32 @@ READ_ACL: Final = (Acl(READ, "world", "anyone"),)
 SUPER: Final = Identity("super", "")
 
 DEFAULT_SCHEMES: Final = frozenset({"digest", "ip"})
-"""Schemes that an ACL may name on every server, besides `world` and `auth`. A secure port adds x509, SASL adds sasl."""
+"""The schemes that every server accepts besides `world` and `auth`. A secure port adds x509, and SASL adds sasl."""
 
 MEMORY_PER_BYTE: Final = 8
-"""A stored ACL takes up to so many times its length on the wire: it is kept encoded, and as objects."""
+"""A stored ACL takes up to this multiple of its wire size, because it is kept both encoded and as objects."""
 
-_ENTRY_BYTES: Final = 12  # on the wire: the permissions and two lengths
+_ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
 
 DIGEST_ALGORITHM: Final = "sha1"
-"""By hashlib's name: what makes the ids of scheme digest, unless a server is told otherwise."""
+"""The hashlib name of the default hash for ids of the digest scheme."""
 
 
 class _Provider(NamedTuple):
-    accepts: Callable[[str], bool]  # may this id stand in an ACL?
-    matches: Callable[[str, str], bool]  # (an identity's id, an ACL's id)
-    is_authenticated: bool  # does an identity prove a user, so that the scheme `auth` may stand for it?
+    accepts: Callable[[str], bool]  # whether an id is valid in an ACL
+    matches: Callable[[str, str], bool]  # whether an identity's id matches an ACL's id
+    is_authenticated: bool  # whether an identity names a user, so that the `auth` scheme expands to it
 
 
-# --- may they? ------------------------------------------------------------------------------------
+# --- permission checks ----------------------------------------------------------------------------
 
 
 def allows(acl: tuple[Acl, ...], perm: int, identities: Collection[Identity], any_sasl_user: str | None = None) -> bool:
-    """Whether `acl` gives any of the bits in `perm` to any of `identities`. An empty ACL allows everything.
+    """Return whether `acl` grants any bit of `perm` to any of `identities`.
 
-    The identity `super` passes always. There is no inheritance: the caller names the one znode that decides.
-    An entry of scheme sasl with the id `any_sasl_user` is for everybody who has logged in by SASL (letAnySaslUserDoX).
+    An empty ACL allows everything, and the `super` identity passes every check. ACLs are not inherited, so the caller
+    passes the ACL of the one znode that decides. A sasl entry with the id `any_sasl_user` matches every SASL user
+    (letAnySaslUserDoX).
     """
     if acl is OPEN_ACL or not acl:
         return True
@@ -86,14 +87,14 @@ def allows(acl: tuple[Acl, ...], perm: int, identities: Collection[Identity], an
 
 
 def has_super(identities: Collection[Identity]) -> bool:
-    """Whether a client passes every ACL. One that is super by a certificate has the subject as its id."""
+    """Return whether a client passes every ACL. Only the scheme counts: a super user's id may be an x509 subject."""
     return any(identity.scheme == SUPER.scheme for identity in identities)
 
 
 def allows_all(
     acl: tuple[Acl, ...], perms: int, identities: Collection[Identity], any_sasl_user: str | None = None
 ) -> bool:
-    """Whether `acl` gives every bit in `perms`; each may come from another entry."""
+    """Return whether `acl` grants every bit of `perms`. The bits may come from different entries."""
     return all(
         allows(acl, 1 << bit, identities, any_sasl_user) for bit in range(perms.bit_length()) if perms >> bit & 1
     )
@@ -110,7 +111,7 @@ def _concerns(entry: Acl, identities: Collection[Identity], any_sasl_user: str |
     return any(identity.scheme == entry.scheme and provider.matches(identity.id, entry.id) for identity in identities)
 
 
-# --- what is stored and shown ---------------------------------------------------------------------
+# --- storing and showing ACLs ---------------------------------------------------------------------
 
 
 def fix_up(
@@ -119,13 +120,15 @@ def fix_up(
     *,
     schemes: Collection[str] = DEFAULT_SCHEMES,
 ) -> tuple[Acl, ...]:
-    """The ACL to store for the (perms, scheme, id) triples of a create or setACL.
+    """Return the ACL to store for the (perms, scheme, id) entries of a create or setACL, like ZooKeeper's fixupACL.
 
-    Duplicates go; `auth` becomes one entry for each identity that proves a user, and its id may be null. The open ACL
-    is always the object `OPEN_ACL`. The user super alone may name itself: nobody else can make such an ACL, which
-    `forget_orders` relies on. Raises InvalidAclError for an empty list, a scheme that is not in `schemes`, an id
-    that its scheme refuses, or `auth` with nobody to stand for or with more than `limits.EXPANDED_ACL_BYTES_MAX`. Any
-    other null id is a MarshallingError.
+    Duplicates are removed. An `auth` entry, whose id may be null, expands to one entry per authenticated user. The open
+    ACL is always returned as the object `OPEN_ACL`. Only the super user may use the `super` scheme, which
+    `forget_requests` relies on.
+
+    Raises InvalidAclError for an empty list, a scheme outside `schemes`, an id that its scheme rejects, or an `auth`
+    that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`. Raises MarshallingError for any other null
+    id.
     """
     if entries == OPEN_ACL:
         return OPEN_ACL
@@ -149,7 +152,7 @@ def fix_up(
 
 
 def expanded_bytes(entries: Iterable[tuple[int, str | None, str | None]], identities: Collection[Identity] = ()) -> int:
-    """About how long an ACL is on the wire, once `auth` stands for these identities."""
+    """Estimate an ACL's wire size after `auth` has been expanded to these identities."""
     size = auths = 0
     for _, scheme, acl_id in entries:
         auths += scheme == "auth"
@@ -162,7 +165,7 @@ def _users_bytes(users: Iterable[Identity]) -> int:
 
 
 def _text_bytes(text: str) -> int:
-    return len(text) if text.isascii() else 4 * len(text)  # One wide letter makes Python store all of them wide.
+    return len(text) if text.isascii() else 4 * len(text)  # One wide character makes Python store all of them wide.
 
 
 def _proves_a_user(identity: Identity) -> bool:
@@ -182,16 +185,16 @@ def _checked(perms: int, scheme: str | None, acl_id: str | None, schemes: Collec
 
 
 def redact(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
-    """`acl` as shown to a caller that may read the znode but not administer it: digests are replaced by `x`."""
+    """Return `acl` with digests replaced by `x`, for a caller that may read the znode but not administer it."""
     return tuple(
         entry._replace(id=entry.id.partition(":")[0] + ":x") if entry.scheme == "digest" else entry for entry in acl
     )
 
 
 def may_be_redacted(shown: tuple[Acl, ...], acl: tuple[Acl, ...]) -> bool:
-    """Whether `shown`, as a server answered it to a client that is not super, may stand for `acl`.
+    """Return whether `shown`, as returned to a client other than super, could be the redacted form of `acl`.
 
-    A client that may administer the znode sees the ACL in full, so an `x` there is one that was stored.
+    A client that may administer the znode sees the full ACL, so an `x` that it sees was really stored.
     """
     return shown == redact(acl) and not allows(shown, ADMIN, ())
 
@@ -202,10 +205,10 @@ def may_be_redacted(shown: tuple[Acl, ...], acl: tuple[Acl, ...]) -> bool:
 def authenticate(
     scheme: str, credential: bytes | None, peer: Identity, super_digest: str | None, algorithm: str = DIGEST_ALGORITHM
 ) -> list[Identity]:
-    """The identities that an auth packet adds to the connection from `peer`; they accumulate there.
+    """Return the identities that an auth packet adds to a connection from `peer`.
 
-    `super_digest` is the configured digest of the super user, `name:base64`, or None; `algorithm` makes digests.
-    Raises AuthFailedError for a digest without credential and for every scheme but digest and ip.
+    `super_digest` is the super user's configured `name:base64`, or None. `algorithm` is the hash for digests. Raises
+    AuthFailedError for a digest without a credential, and for any scheme other than digest and ip.
     """
     if scheme == "ip":
         return [peer]
@@ -217,23 +220,23 @@ def authenticate(
 
 
 def x509_identities(subject: str, super_user: str | None) -> list[Identity]:
-    """The identities of a client whose certificate is for `subject`; `super_user` is one that passes every ACL."""
+    """Return the identities of a client with a certificate for `subject`. `super_user` passes every ACL."""
     user = Identity("x509", subject)
     return [Identity("super", subject), user] if subject == super_user else [user]
 
 
 def sasl_identities(user: str, super_users: Collection[str]) -> list[Identity]:
-    """The identities of a client that has logged in as `user`; `super_users` pass every ACL."""
+    """Return the identities of a client that has authenticated as `user`. The `super_users` pass every ACL."""
     identity = Identity("sasl", user)
     return [identity, SUPER] if user in super_users else [identity]
 
 
 def digest_id(credential: bytes, algorithm: str = DIGEST_ALGORITHM) -> str:
-    """The id of scheme digest for `user:password`: `user:` and the base64 of the hash of the whole credential.
+    """Return the digest id for `user:password`: `user:` followed by the base64 hash of the whole credential.
 
-    The user ends at the first colon; without one the credential is all user. Malformed UTF-8 is replaced, as in Java.
+    The user name ends at the first colon, if there is one. Malformed UTF-8 is replaced, as in Java.
     """
-    import hashlib  # Clients, too, use this module, and have no digests to make.
+    import hashlib  # Imported late, because clients also use this module and never compute digests.
 
     text = credential.decode("utf-8", "replace")
     digest = hashlib.new(algorithm, text.encode(), usedforsecurity=False).digest()
@@ -241,10 +244,10 @@ def digest_id(credential: bytes, algorithm: str = DIGEST_ALGORITHM) -> str:
 
 
 def ip_identity(address: str) -> Identity:
-    """The identity of a connection from `address`, in Java's text form, so that ACLs written for Apache's server match.
+    """Return the identity of a connection from `address`, in Java's format so that ACLs written for Apache match.
 
-    IPv6 has eight unabbreviated groups and keeps its `%scope`; an IPv4 address mapped into IPv6 becomes plain IPv4.
-    Raises ValueError if `address` is no IP address.
+    An IPv6 address has eight groups and keeps its `%scope`. An IPv4-mapped address becomes plain IPv4. Raises
+    ValueError if `address` is not an IP address.
     """
     parsed = ipaddress.ip_address(address)
     if isinstance(parsed, ipaddress.IPv4Address):
@@ -256,7 +259,7 @@ def ip_identity(address: str) -> Identity:
 
 
 def user_name(identity: Identity) -> str:
-    """What whoAmI shows of an identity: for digest the part before the colon, "" for a scheme without provider."""
+    """Return the name that whoAmI shows: a digest id up to its colon, "" for an unknown scheme, else the id."""
     if identity.scheme == "digest":
         return identity.id.partition(":")[0]
     return identity.id if identity.scheme in _PROVIDERS else ""
@@ -266,24 +269,24 @@ def user_name(identity: Identity) -> str:
 
 
 def _is_digest(acl_id: str) -> bool:
-    # Java's split: exactly two parts once trailing empty ones are dropped.
+    # Like Java's split: there must be exactly two parts after trailing empty ones are dropped.
     return acl_id.rstrip(":").count(":") == 1
 
 
 class _Network(NamedTuple):
-    bits: int  # of the whole address: 32 or 128
+    bits: int  # the address width: 32 or 128
     host_bits: int
     prefix: int  # the address without its host bits
 
 
-_DECIMAL: Final = re.compile(r"\+?[0-9]{1,9}")  # As Java reads numbers: a sign in front is fine.
-_IP_LETTERS_MAX: Final = 100  # No address is that long, and the cache would keep a text that is refused, too.
-_IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and peers' addresses; a miss costs microseconds
+_DECIMAL: Final = re.compile(r"\+?[0-9]{1,9}")  # Java accepts a leading plus sign.
+_IP_LETTERS_MAX: Final = 100  # No address is this long. The check keeps long invalid ids out of the cache.
+_IP_TEXTS_CACHED: Final = 1024  # distinct ACL ids and client addresses; a miss is cheap
 
 
 @functools.lru_cache(maxsize=_IP_TEXTS_CACHED)
 def _network(text: str) -> _Network | None:
-    """Read `address` or `address/bits`; None if it is neither."""
+    """Parse `address` or `address/bits`. Return None if the text is invalid."""
     address, slash, length = text.partition("/")
     number, bits = _ipv6_number(address), 128
     if ":" not in address:
@@ -297,7 +300,7 @@ def _network(text: str) -> _Network | None:
 
 
 def _ipv4_number(address: str) -> int | None:
-    # Not by `ipaddress`, which refuses leading zeros: Apache's server reads them as decimal, and data may hold them.
+    # `ipaddress` rejects leading zeros, but Apache reads them as decimal, and stored ACLs may contain them.
     parts = address.split(".")
     if len(parts) != 4 or not all(_DECIMAL.fullmatch(part) and int(part) <= 255 for part in parts):
         return None
@@ -325,8 +328,8 @@ def _is_in_network(identity_id: str, acl_id: str) -> bool:
     return peer.prefix >> network.host_bits == network.prefix
 
 
-# Distinguished names by shape only (`CN=a, O=b`); which attribute types exist is left to the issuer.
-# Runs of characters are possessive and no text can be read in two ways, so that a refusal costs one pass.
+# Only the syntax of a distinguished name (`CN=a, O=b`) is checked, not its attribute types.
+# The pattern is unambiguous and its quantifiers are possessive, so rejecting a name takes linear time.
 _VALUE = r'(?:"(?:[^"\\]++|\\.)*"\s*+|(?:[^,;+"\\<>]++|\\.)*)'
 _ATTRIBUTE = rf"\s*+(?:[A-Za-z][A-Za-z0-9-]*+|(?:OID\.)?[0-9]++(?:\.[0-9]++)*)\s*+=\s*+{_VALUE}"
 _DISTINGUISHED_NAME: Final = re.compile(rf"{_ATTRIBUTE}(?:[,;+]{_ATTRIBUTE})*")
@@ -347,7 +350,7 @@ def _is_equal(identity_id: str, acl_id: str) -> bool:
 
 
 def _is_sasl_user(identity_id: str, acl_id: str) -> bool:
-    # SASL's user `super` matches every sasl entry, and no entry of another scheme.
+    # The SASL user `super` matches every sasl entry, but no entry of another scheme.
     return identity_id in (acl_id, "super")
 
 

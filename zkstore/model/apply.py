@@ -1,11 +1,10 @@
-"""Applies txns to the tree. Applying cannot fail: what was wrong with a request was found before it became a txn.
+"""Applies txns to the tree. This cannot fail, because requests are validated before they become txns.
 
-The same functions run on the leader when a segment is committed, on every learner, and at recovery, so
-equal logs give equal trees. A txn that does not fit the tree is a bug or damage and raises what Python
-raises; the caller stops there.
+The leader, the learners and recovery all use these functions, so equal logs produce equal trees. A txn that does not
+fit the tree indicates a bug or corruption. It raises an ordinary Python exception, and the caller stops.
 
-Each function returns the znode's new record, from which an answer takes the Stat. This is the write
-path's inner loop: records are patched in place of being taken apart (a set costs about 1 µs).
+Most functions return the znode's new record, from which the reply takes its Stat. This is the write path's inner loop,
+so records are spliced as bytes instead of being decoded.
 """
 
 from __future__ import annotations
@@ -46,13 +45,13 @@ from zkstore.model.txns import (
 _STAT_OF_CREATE: Final = Struct(">qqqq12xqi4xq")
 _STAT_OF_UNOWNED: Final = Struct(">qqqq20xi4xq")
 
-# A Stat by what a set changes: mzxid, mtime, version and data length; what it keeps stays bytes.
+# A setData changes mzxid, mtime, version and data length. The other fields of the Stat are copied as bytes.
 _KEPT_BY_SET: Final = Struct(">8s8x8s8x4x16s4x12s")
 _STAT_OF_SET: Final = Struct(">8sq8sqi16si12s")
 
 
 def create(tree: Tree, zxid: int, txn: CreateFields) -> bytes:
-    """A new znode; its parent counts one child more."""
+    """Create a znode, update its parent's Stat, and return the new record."""
     kind, _, _, time_ms, path, data, acl, owner = txn
     length = -1 if data is None else len(data)
     shown_owner = owner if owner and not is_stored_only(owner) else 0
@@ -71,24 +70,23 @@ def create(tree: Tree, zxid: int, txn: CreateFields) -> bytes:
         _turn_counter(tree, zxid, parent)
     if tree.quotas or path.startswith(QUOTA_ROOT):
         quotas.created(tree, path, max(length, 0))
-        return tree.records[path]  # of a stats znode, the data has just been made
+        return tree.records[path]  # A quota stats znode has just had its data computed.
     return record
 
 
 def siblings_under(tree: Tree, parent: bytes) -> Siblings | None:
-    """The quick way to create children of this parent; None if a quota may count them, or they may set one."""
+    """Return a batch for creating children of `parent`, or None if they could affect or define a quota."""
     return None if tree.quotas or is_zookeepers(parent) else Siblings(tree, parent)
 
 
 class Siblings:
-    """Znodes that are created one after the other under one parent, which counts them once, by `finish`.
+    """A batch of consecutive creates under one parent, whose Stat is updated only once, by `finish`.
 
-    They have the open ACL and no owner. Each takes three fifths of the time of `create`, and the parent's data, which
-    may be long, is copied once. Until `finish` the parent's record is out of date: nothing else may be applied, and no
-    read answered.
+    The znodes must have the open ACL and no owner. This is faster than `create`, and the parent's data is copied only
+    once. The parent's record is stale until `finish`, so no other txn may be applied and no read served before then.
 
     Attributes:
-        zxid: of the last one.
+        zxid: The zxid of the last create.
     """
 
     __slots__ = ("_count", "_paths", "_records", "_size_bytes", "_touched", "_tree", "parent", "zxid")
@@ -116,13 +114,13 @@ class Siblings:
         return record
 
     def finish(self) -> None:
-        """The parent counts them, and they count in the size of the tree."""
+        """Update the parent's Stat and the size of the tree."""
         self._tree.data_bytes += self._size_bytes
         _count_children(self._tree, self.parent, self.zxid, self._count, self._count)
 
 
 def delete(tree: Tree, zxid: int, path: bytes) -> None:
-    """A znode's end; its parent counts one child less."""
+    """Delete a znode and update its parent's Stat."""
     parent = parent_of(path)
     data = records_.data_of(tree.records[path]) if tree.quotas else None
     tree.remove(path, parent)
@@ -132,7 +130,7 @@ def delete(tree: Tree, zxid: int, path: bytes) -> None:
 
 
 def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
-    """New data under a new version; the new Stat, as it goes on the wire."""
+    """Set a znode's data and version, and return the new Stat in wire format."""
     _, _, _, time_ms, path, data, version = txn
     if path in tree.late_counts.owed:
         tree.settle()
@@ -155,7 +153,7 @@ def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
 
 
 def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
-    """A new ACL under a new aversion; mzxid and mtime stay."""
+    """Set a znode's ACL and aversion, and return the new record. mzxid and mtime do not change."""
     _, _, _, _, path, acl, aversion = txn
     tree.settle()
     before = tree.records[path]
@@ -168,7 +166,7 @@ def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
 
 
 def change(tree: Tree, zxid: int, txn: Change) -> bytes | None:
-    """One change of one znode, alone or out of a multi: its new record, or None for a delete."""
+    """Apply one change, which may be part of a multi. Return the new record, or None for a delete."""
     if isinstance(txn, SetDataTxn):
         set_data(tree, zxid, txn)
         return tree.records[txn.path]
@@ -181,7 +179,7 @@ def change(tree: Tree, zxid: int, txn: Change) -> bytes | None:
 
 
 def close_session(tree: Tree, zxid: int, txn: CloseSessionTxn) -> None:
-    """A session's end and that of its ephemerals."""
+    """Remove a session and delete its ephemeral znodes."""
     for path in txn.paths:
         delete(tree, zxid, path)
     tree.close_session(txn.session_id)
@@ -189,14 +187,14 @@ def close_session(tree: Tree, zxid: int, txn: CloseSessionTxn) -> None:
 
 
 def reconfig(tree: Tree, zxid: int, txn: ReconfigTxn) -> bytes:
-    """New members: /zookeeper/config gets other data, and the version -1, as in ZooKeeper."""
+    """Store the new membership in /zookeeper/config. Its version becomes -1, as in ZooKeeper."""
     changed = SetDataTxn(SET_DATA, txn.session_id, txn.cxid, txn.time_ms, CONFIG, txn.data, -1)
     set_data(tree, zxid, changed)
     return tree.records[CONFIG]
 
 
 def apply(tree: Tree, zxid: int, txn: Txn) -> None:
-    """Whatever the txn says happens to the tree, which is then as of `zxid`."""
+    """Apply any txn, and advance the tree to `zxid`."""
     if isinstance(txn, MultiTxn):
         for part in txn.changes:
             change(tree, zxid, part)
@@ -212,10 +210,10 @@ def apply(tree: Tree, zxid: int, txn: Txn) -> None:
 
 
 def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
-    """Apply a whole segment and seal the tree. Between two epochs the zxids leave a gap."""
+    """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
     tree.late_counts.keep()
-    siblings: Siblings | None = None  # created last, and not counted by their parent yet
+    siblings: Siblings | None = None  # the current batch of creates, not yet counted by their parent
     for zxid, txn in enumerate(txns, first_zxid):
         if type(txn) is CreateTxn and txn[0] == CREATE and txn[6] is None and not txn[7]:
             parent = parent_of(txn[4])
@@ -230,7 +228,7 @@ def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
         if siblings is not None:
             siblings.finish()
             siblings = None
-        if type(txn) is SetDataTxn:  # as most are, and a start has to get through all of them
+        if type(txn) is SetDataTxn:  # the most common txn, so this shortcut speeds up recovery
             set_data(tree, zxid, txn)
             tree.zxid = zxid
         else:
@@ -241,12 +239,12 @@ def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
 
 
 def is_stored_only(owner: int) -> bool:
-    """Whether an owner marks a container or TTL znode, which a Stat does not show."""
+    """Return whether an owner value marks a container or TTL znode. The Stat shows 0 for those."""
     return owner < 0 and (owner == records_.CONTAINER_OWNER or records_.ttl_ms_of(owner) is not None)
 
 
 def _count_children(tree: Tree, parent: bytes, zxid: int, changes: int, difference: int) -> None:
-    """Children came and went: the parent's cversion, numChildren and pzxid, nothing else."""
+    """Update a parent's cversion, numChildren and pzxid after children were created or deleted."""
     before = tree.records[parent]
     end = len(before)
     if end > LONG_BYTES and tree.late_counts.are_kept:
@@ -260,7 +258,7 @@ def _count_children(tree: Tree, parent: bytes, zxid: int, changes: int, differen
 
 
 def _turn_counter(tree: Tree, zxid: int, path: bytes) -> None:
-    """A znode's counter of sequential names has another sign."""
+    """Record that a znode's sequence counter has changed sign."""
     before = tree.records[path]
     after = records_.make(
         records_.data_of(before),

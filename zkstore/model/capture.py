@@ -1,7 +1,7 @@
-"""The exact content of a tree at one zxid, for a checkpoint, taken in slices while the tree moves on.
+"""A point-in-time view of the changed znodes, which a checkpoint reads in batches while the tree keeps changing.
 
-A record never changes: the tree replaces it. So a capture only has to hold the records of its moment. A checkpoint
-takes no lock, and needs memory only for what changes under it.
+Records are immutable, so a capture only needs references to them. A checkpoint therefore takes no lock, and needs extra
+memory only for the records that are replaced while it runs.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from zkstore.model.sessions import SessionRecord
 
 
 class Capture:
-    """The changed znodes of one tree as of one zxid, handed out in slices.
+    """The changed znodes of a tree at one zxid.
 
     Attributes:
-        zxid, digest, sessions: of the tree when the capture began.
-        paths: of all znodes in it, in the order in which they were changed; with their records until `release`.
-        count: how many they are.
-        tree_znodes, tree_data_bytes, tree_ephemerals: how much the whole tree was then.
+        zxid, digest, sessions: The tree's values when the capture began.
+        paths: The captured paths in order of change, with their records until `release`.
+        count: The number of paths.
+        tree_znodes, tree_data_bytes, tree_ephemerals: The totals of the whole tree at that zxid.
     """
 
     __slots__ = (
@@ -36,9 +36,9 @@ class Capture:
         data_bytes: int,
         ephemerals: int,
     ) -> None:
-        """`dirty` has the record of each changed znode, None for a deleted one. It belongs to the capture now."""
+        """Take ownership of `dirty`, which maps each changed path to its record, or to None if it was deleted."""
         self.paths = dirty
-        # As they were changed: where many were created in the order of their paths, pages are filled and not halved.
+        # Keep the order of change. Znodes created in path order then fill LMDB pages instead of splitting them.
         self._left = iter(dirty.items())
         self.zxid = zxid
         self.digest = digest
@@ -49,13 +49,13 @@ class Capture:
         self.tree_ephemerals = ephemerals
 
     def take(self, count: int) -> list[tuple[bytes, bytes | None]]:
-        """The next `count` znodes at most: (path, record as of `zxid`), None for one that was deleted.
+        """Return up to `count` more (path, record) pairs. The record is None for a deleted znode.
 
-        An empty list means that all were taken.
+        An empty list means that all have been taken.
         """
         return list(islice(self._left, count))
 
     def release(self, taken: list[tuple[bytes, bytes | None]]) -> None:
-        """Hold these records no longer. That frees those that the tree has replaced, unless the caller keeps them."""
+        """Drop the references to these records, so that those which the tree has replaced can be freed."""
         for path, _ in taken:
             self.paths[path] = None

@@ -1,8 +1,8 @@
-"""The subject of a client's certificate as text: the id that scheme x509 compares.
+"""Formats the subject of a client certificate as the id of the x509 scheme.
 
-It has to be the text that Java's `X500Principal.getName()` gives, letter by letter, because ACLs hold it: RFC 2253 with
-the nine keywords of its table, every other attribute by its dotted number and the hexadecimal of its bytes, and some
-more characters escaped than the RFC asks for. That form needs the bytes of the certificate, so they are walked here.
+ACLs store this text, so it must exactly match Java's `X500Principal.getName()`. That is RFC 2253 with its nine
+keywords, other attributes as a dotted OID with a hexadecimal value, and a few more escaped characters than the RFC
+requires. The format needs the raw bytes, so this module parses the DER itself.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from zkstore.errors import ProtocolError
 
 _INTEGER: Final = 0x02
 _EXPLICIT_VERSION: Final = 0xA0
-_STRING_TAGS: Final = frozenset({0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1C, 0x1E})  # UTF8, Printable, T61, IA5 and their like
+_STRING_TAGS: Final = frozenset({0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1C, 0x1E})  # UTF8, Printable, T61, IA5, etc.
 _ESCAPED: Final = frozenset(',=+<>#;"\\')
 
 _KEYWORDS: Final = {
@@ -31,14 +31,14 @@ _KEYWORDS: Final = {
 
 
 def subject_of(certificate: bytes) -> str:
-    """The subject of an X.509 certificate in DER. Raises ProtocolError if it is none."""
+    """Return the subject of a DER-encoded X.509 certificate. Raises ProtocolError if it is malformed."""
     try:
         (outer,) = _elements(certificate)
         signed, *_ = _elements(outer.content)
         fields = list(_elements(signed.content))
         if fields[0].tag == _EXPLICIT_VERSION:
             del fields[0]
-        serial, _, _, _, subject = fields[:5]  # with the signature's algorithm, issuer and validity between them
+        serial, _, _, _, subject = fields[:5]  # skipping the signature algorithm, issuer and validity
         if serial.tag != _INTEGER:
             raise ValueError
         names = [_relative_name(name) for name in _elements(subject.content)]
@@ -48,7 +48,7 @@ def subject_of(certificate: bytes) -> str:
 
 
 class _Element(NamedTuple):
-    """One DER value: tag, contents, and all of its bytes."""
+    """One DER value: its tag, its contents and its complete encoding."""
 
     tag: int
     content: bytes

@@ -1,10 +1,9 @@
-"""The order to have an ensemble write only what the release before reads, so that its servers can go back to that.
+"""The downgrade request, which makes an ensemble write only what release 0.1.0 reads, so that it can roll back.
 
-    /zookeeper/downgrade/order      there as long as the order stands: who gave it, and what hinders it, once the leader
-                                    has looked
+    /zookeeper/downgrade/order      exists while the request is active; holds the requester and any obstacles
 
-Both znodes have an ACL that only the user super can give, which makes the order one, and keeps others from taking it
-back. It outlasts a leader, and carrying it out takes only writes to the tree.
+Both znodes have an ACL that only the super user can set. That authenticates the request and stops others from
+cancelling it. The request survives leader changes, and carrying it out needs only writes to the tree.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ ORDER: Final = DOWNGRADE + b"/order"
 
 
 class DowngradeOrder(NamedTuple):
-    """An order's author and what hinders it, a text each; the hindrances are None until a leader has looked."""
+    """Who requested the downgrade, and the obstacles to it. `hindrances` is None until a leader has checked."""
 
     who: str
     hindrances: tuple[str, ...] | None = None
 
 
 def encode(order: DowngradeOrder) -> bytes:
-    """The order as the data of its znode."""
+    """Encode the request as its znode's data."""
     return json.dumps(order._asdict(), ensure_ascii=False).encode("utf-8", "replace")
 
 
 def decode(data: bytes | None) -> DowngradeOrder:
-    """Raises ValueError for what is none; later versions may say more."""
+    """Decode a request, ignoring fields from later versions. Raises ValueError if it is malformed."""
     value = json.loads(data or b"")
     if not isinstance(value, dict):
         raise ValueError("not an object")
@@ -42,11 +41,11 @@ def decode(data: bytes | None) -> DowngradeOrder:
 
 
 def find(tree: Tree) -> DowngradeOrder | None:
-    """The order that stands in a tree."""
+    """Return the active downgrade request in a tree, if any."""
     record = tree.records.get(ORDER)
     if record is None or tree.acl(ORDER) != SUPER_ACL:
         return None
     try:
         return decode(data_of(record))
     except (ValueError, TypeError, RecursionError):
-        return DowngradeOrder("somebody")  # typed by hand, or of a later version
+        return DowngradeOrder("somebody")  # written by hand or by a later version

@@ -1,8 +1,7 @@
-"""Text that users chose, made fit for places where it could do harm: a terminal that it would steer, a line that it
-would end to forge the next one, a message or a log that it would flood.
+"""Escapes and shortens user-supplied text, so that it cannot control a terminal, forge a log line or flood a log.
 
-Escaped are control characters, what ends a line, and what turns the direction of writing. Letters of all scripts,
-emoji and the joiners between them stay.
+Control characters, line separators and bidirectional controls are escaped. Letters of all scripts, emoji and their
+joiners are kept.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ _BESIDE_COLOURS: Final = re.compile(rf"(?!\r?\n|\t|\x1b\[[0-9;]*m)[{_CONTROLS}{_
 
 _SHOWN_CHARACTERS_MAX: Final = 200
 MESSAGE_CHARACTERS_MAX: Final = 4_000
-"""For `cut` of a whole message, which may name several things that users chose."""
+"""The limit for a whole message, which may contain several user-supplied values."""
 
 
 def cut(text: str, characters_max: int = _SHOWN_CHARACTERS_MAX) -> str:
-    """Text of any length for a message. Its middle goes: a path ends in the name, and a message in what to do."""
+    """Shorten text by removing its middle. The end is kept, because it holds a path's name or a message's advice."""
     if len(text) <= characters_max:
         return text
     half = characters_max // 2
@@ -34,34 +33,34 @@ def cut(text: str, characters_max: int = _SHOWN_CHARACTERS_MAX) -> str:
 
 
 def quoted(value: object) -> str:
-    """The `repr` of a value of any length and depth, for a message."""
-    if isinstance(value, int) and value.bit_length() > _SHOWN_CHARACTERS_MAX:  # Python refuses to print the longest.
+    """Return a shortened `repr` of a value of any length or depth."""
+    if isinstance(value, int) and value.bit_length() > _SHOWN_CHARACTERS_MAX:  # Python refuses to print huge integers.
         return f"a number of {value.bit_length():,} bits"
     return cut(reprlib.repr(value) if isinstance(value, (list, tuple, dict)) else repr(value))
 
 
 def on_a_line(text: str) -> str:
-    """A name or anything else that is to take one line, and no more."""
+    """Escape text so that it takes exactly one line."""
     return _escaped(text, _ON_A_LINE)
 
 
 def without_controls(text: str) -> str:
-    """The same, but that writing may change its direction: for programs, which look for names as they are."""
+    """Escape only control characters. This is for programs, which search for names as they are."""
     return _escaped(text, _CONTROL)
 
 
 def in_lines(text: str, *, has_colours: bool = False) -> str:
-    """Text of several lines, whose tabs and ends of lines stay; so do colours, if zkstore added all of them."""
+    """Escape multi-line text, keeping tabs and newlines. With `has_colours`, keep zkstore's own colour codes too."""
     return text if text.isprintable() else (_BESIDE_COLOURS if has_colours else _IN_LINES).sub(_code, text)
 
 
 def in_json(text: str) -> str:
-    """JSON that means the same."""
+    """Escape the unsafe characters in JSON text without changing its meaning."""
     return _IN_LINES.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
 def is_text(data: bytes) -> bool:
-    """Whether data is text without control characters, other than those that lay it out."""
+    """Return whether data is UTF-8 without control characters other than tabs and line endings."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -70,14 +69,14 @@ def is_text(data: bytes) -> bool:
 
 
 def _escaped(text: str, pattern: re.Pattern[str]) -> str:
-    """Where anything is escaped backslashes are doubled, so that nobody takes them for what stands for a character."""
-    if text.isprintable() or pattern.search(text) is None:  # the first is the quicker one, and nearly always enough
+    """Escape the pattern's matches. If there are any, double the backslashes too, so that escapes are unambiguous."""
+    if text.isprintable() or pattern.search(text) is None:  # The first test is faster and nearly always enough.
         return text
     return pattern.sub(_code, text.replace("\\", "\\\\"))
 
 
 def _code(match: re.Match[str]) -> str:
     code = ord(match[0])
-    if 0xDC80 <= code <= 0xDCFF:  # a byte that is no text, as `surrogateescape` has it
+    if 0xDC80 <= code <= 0xDCFF:  # an undecodable byte, as `surrogateescape` represents it
         return f"\\x{code - 0xDC00:02x}"
     return match[0].encode("unicode_escape").decode("ascii")

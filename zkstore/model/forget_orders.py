@@ -1,10 +1,11 @@
-"""Orders to forget the past of a znode, as all servers of an ensemble get them: znodes that only the user super makes.
+"""Requests to erase a znode's history (the `forget` command), stored as znodes so that all servers receive them.
 
-    /zookeeper/forgotten/NAME       an order: whose past, and who wants that
-    /zookeeper/forgotten/NAME/ID    server ID's report that it has carried the order out
+    /zookeeper/forgotten/NAME       a request: the path to erase, and the requester
+    /zookeeper/forgotten/NAME/ID    the report of server ID that it has carried out the request
 
-So an order reaches every server, also one that is away, and the log keeps who gave it, and when. Nobody but super can
-give a znode the ACL that makes it an order. What was past when it came is what is forgotten: the same everywhere.
+A request thus also reaches servers that are offline, and the log records who made it and when. Only the super user can
+set the ACL that marks a znode as a request. Every server erases the same versions: those that were already superseded
+at the request's zxid.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ SUPER_ACL: Final = (Acl(ALL, "super", ""),)
 
 
 class ForgetOrder(NamedTuple):
-    """Which znodes' past is to be forgotten, the order's author in words, and when it was given.
+    """The znodes whose history is to be erased, a description of the requester, and the time of the request.
 
-    `zxid` is the order's own txn: what was past there is meant. 0, where no servers are told: as much as possible.
+    Versions superseded by `zxid`, the request's own txn, are erased. An offline request has zxid 0, and erases as much
+    as possible.
     """
 
     wanted: Wanted
@@ -37,7 +39,7 @@ class ForgetOrder(NamedTuple):
 
 
 class ForgetReport(NamedTuple):
-    """What a server has found: see `storage.forgetting.Forgotten`. A server that `is_alone` speaks for all."""
+    """One server's result; see `storage.forgetting.Forgotten`. With `is_alone`, there are no other reports."""
 
     versions: int = 0
     was_there: bool = True
@@ -47,35 +49,35 @@ class ForgetReport(NamedTuple):
 
 
 def path_of(name: str) -> bytes:
-    """The znode of an order."""
+    """Return the path of a request's znode."""
     return join(FORGOTTEN, name.encode())
 
 
 def scratch_of(name: str) -> bytes:
-    """The znode of random data that goes with an order; see `storage.rechaining`."""
+    """Return the path of a request's scratch znode, which holds random data. See `storage.rechaining`."""
     return SCRATCH + name.encode()
 
 
 def encode(wanted: Wanted, who: str) -> bytes:
-    """An order as the data of its znode."""
+    """Encode a request as its znode's data."""
     value = {"path": wanted.path.decode(), "with_subtree": wanted.with_subtree, "who": who}
     return json.dumps(value, ensure_ascii=False).encode()
 
 
 def encode_report(report: ForgetReport) -> bytes:
-    """A report as the data of its znode."""
+    """Encode a report as its znode's data."""
     return json.dumps(report._asdict(), ensure_ascii=False).encode("utf-8", "replace")
 
 
 def decode_report(data: bytes | None) -> ForgetReport:
-    """Raises ValueError for what is none; later versions may say more."""
+    """Decode a report, ignoring fields from later versions. Raises ValueError if it is malformed."""
     value = _object(data)
     report = ForgetReport(**{name: value[name] for name in ForgetReport._fields if name in value})
     return report._replace(still_there=tuple(report.still_there), copies=tuple(report.copies))
 
 
 def orders(tree: Tree, after_zxid: int = 0) -> list[ForgetOrder]:
-    """Those that came after a zxid, oldest first."""
+    """Return the requests created after `after_zxid`, oldest first."""
     orders = []
     for path in tree.children.get(FORGOTTEN, ()):
         record = tree.records[path]
@@ -89,7 +91,7 @@ def orders(tree: Tree, after_zxid: int = 0) -> list[ForgetOrder]:
                 ForgetOrder(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, path.rpartition(b"/")[2].decode())
             )
         except (ValueError, LookupError, RecursionError):
-            continue  # of a later version, or typed by hand
+            continue  # written by hand or by a later version
     return sorted(orders, key=lambda order: order.zxid)
 
 

@@ -1,8 +1,8 @@
-"""Forgetting a znode's past: which data goes, what replaces it, and at which zxids the tree held it.
+"""Erasing a znode's history: which data is erased, what replaces it, and at which zxids the tree held it.
 
-A *version* is the data that one change of a znode has left. All are forgotten but today's; of a znode that is gone,
-all. As much text takes the place of the data, so that every Stat and every quota stays right. Paths, Stats and ACLs
-are not touched.
+A *version* is the data left by one change of a znode. All versions are erased except the current one, if the znode
+still exists. A placeholder of the same length replaces the data, so that every Stat and quota stays correct. Paths,
+Stats and ACLs are not changed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from zkstore.model.txns import (
 )
 
 SCRATCH: Final = b"/zookeeper/forget-"
-"""Znodes with random data begin so. They are made to be forgotten along: see `storage.rechaining`."""
+"""The prefix of scratch znodes, whose random data is erased along with the target. See `storage.rechaining`."""
 
 SCRATCH_BYTES: Final = 32
 
@@ -35,39 +35,38 @@ _BEFORE: Final = 0
 
 
 def stand_in(data: bytes) -> bytes:
-    """What stands in the place of some data."""
+    """Return the placeholder that replaces `data`."""
     return _TEXT[: len(data)].ljust(len(data), b".")
 
 
 class Wanted(NamedTuple):
-    """Whose past is to be forgotten: a znode's, and that of all below it, if so wanted.
+    """The target of an erasure: one znode, and optionally its subtree.
 
-    ZooKeeper's own znodes are left alone: what their data means, other znodes depend on.
+    Znodes under /zookeeper are never erased, because other state depends on their data.
     """
 
     path: bytes
     with_subtree: bool = False
 
     def covers(self, path: bytes) -> bool:
-        """Whether that is one of them."""
+        """Return whether the erasure applies to this path."""
         if path == _OWN or path.startswith(_OWN + b"/"):
             return path.startswith(SCRATCH)
         return path == self.path or (self.with_subtree and path.startswith(self.path.rstrip(b"/") + b"/"))
 
     def may_stand_in(self, content: bytes) -> bool:
-        """Whether such a znode may be spoken of there: a quick look."""
+        """Return whether these raw bytes could mention a covered znode. This is a quick prefilter."""
         return self.path in content or SCRATCH in content
 
 
 class PastVersions:
-    """Follows the txns of a log, oldest first, to know which versions are past as of `as_of_zxid`.
+    """Scans a log, oldest txn first, to find the versions that are superseded at `as_of_zxid`.
 
     Attributes:
-        count: versions that are to be forgotten.
-        scratches: besides, those of random data.
-        are_there: whether the log holds any, or names digests of them. Scratch znodes alone are nothing to forget.
-        last_zxid: at which such a znode changed last.
-        still_there: znodes whose data is today what it was in a version that is to be forgotten.
+        count: The number of versions to erase.
+        scratches: The number of additional versions of scratch znodes.
+        are_there: Whether the log holds any such version, or digests that cover one. Scratch znodes do not count.
+        last_zxid: The zxid of the last change to a covered znode.
     """
 
     def __init__(self, wanted: Wanted, as_of_zxid: int) -> None:
@@ -76,20 +75,20 @@ class PastVersions:
         self.count = self.scratches = self.last_zxid = 0
         self.are_there = False
         self._newest: dict[bytes, tuple[int, int] | None] = {}
-        self._live: dict[bytes, tuple[int, int]] = {}  # since when, and the data's hash
+        self._live: dict[bytes, tuple[int, int]] = {}  # the zxid that set the data, and its hash
         self._past: dict[bytes, set[int]] = {}
         self._lives: list[tuple[int, int]] = []
         self._starts: list[int] = []
 
     def begin_with(self, path: bytes, record: bytes) -> None:
-        """What a znode was before the first txn that will be followed."""
+        """Record a znode's state before the first scanned txn."""
         data, zxid = records_.data_of(record), records_.stat_of(record).mzxid
         self._newest[path] = (zxid, 0)
         if data and data != stand_in(data):
             self._live[path] = (zxid, hash(data))
 
     def follow(self, zxid: int, txn: Txn) -> None:
-        """Take the next txn into account."""
+        """Scan the next txn."""
         if zxid > self.as_of_zxid:
             return
         for part, change in _changes(txn):
@@ -99,7 +98,7 @@ class PastVersions:
             if path in self._newest or isinstance(change, CreateTxn):
                 live = self._live.pop(path, None)
             else:
-                live = (_BEFORE, 0)  # what is known of it begins with its end
+                live = (_BEFORE, 0)  # The version was written before the log starts.
             if live is not None:
                 self._end(path, live, zxid)
             self.last_zxid = zxid
@@ -108,7 +107,7 @@ class PastVersions:
                 self._live[path] = (zxid, hash(change.data))
 
     def finish(self) -> None:
-        """Call this after the last txn, before asking what was there."""
+        """Merge the zxid ranges. Call this after the last txn and before any query."""
         merged: list[tuple[int, int]] = []
         for begin, end in sorted(self._lives):
             if merged and begin <= merged[-1][1]:
@@ -120,21 +119,21 @@ class PastVersions:
 
     @property
     def were_any(self) -> bool:
-        """Whether such a znode was ever there, as far as is known."""
+        """Whether any covered znode is known to have existed."""
         return any(not path.startswith(SCRATCH) for path in self._newest)
 
     @property
     def still_there(self) -> list[bytes]:
-        """Znodes whose data today is that of a version to be forgotten, sorted."""
+        """The sorted paths whose current data equals a version that is to be erased."""
         return sorted(path for path, (_, data) in self._live.items() if data in self._past.get(path, ()))
 
     def were_there(self, zxid: int) -> bool:
-        """Whether the tree at that zxid held anything that is to be forgotten."""
+        """Return whether the tree at `zxid` held any data that is to be erased."""
         at = bisect_right(self._starts, zxid) - 1
         return at >= 0 and zxid < self._lives[at][1]
 
     def forget(self, zxid: int, txn: Txn) -> Txn:
-        """A txn of the log without what is past; the same one where it holds nothing of it."""
+        """Return the txn with superseded data replaced, or the same object if it has none."""
         if zxid > self.as_of_zxid or not self.are_there:
             return txn
         if isinstance(txn, MultiTxn):
@@ -143,7 +142,7 @@ class PastVersions:
         return self._without(zxid, 0, txn) if isinstance(txn, CreateTxn | SetDataTxn) else txn
 
     def forget_record(self, path: bytes, record: bytes) -> bytes:
-        """A znode's record, as an image of the tree has it, without data that is past; the same one for all others."""
+        """Return a stored record with superseded data replaced, or the same object if it has none."""
         if path not in self._newest:
             return record
         stat, data, newest = records_.stat_of(record), records_.data_of(record), self._newest[path]
@@ -171,7 +170,7 @@ class PastVersions:
 
 
 def _changes(txn: Txn) -> Iterator[tuple[int, CreateTxn | SetDataTxn | DeleteTxn]]:
-    """What a txn does to znodes' data, in order; numbered as the parts of a multi are."""
+    """Yield a txn's data changes in order, each with its index in the multi."""
     if isinstance(txn, CloseSessionTxn):
         for path in txn.paths:
             yield 0, DeleteTxn(DELETE, txn.session_id, txn.cxid, txn.time_ms, path)

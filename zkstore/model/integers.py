@@ -7,9 +7,9 @@ from typing import Final
 from zkstore.model.escaping import quoted
 
 INT32: Final = Struct(">i")
-"""Every length and count in a frame, a record or one of Apache's files."""
+"""The format of every length and count in a frame, a record or one of Apache's files."""
 
-# Bound once: CPython binds a method anew at each call on an imported object, and every request takes several.
+# Bound once, because every request calls them several times, and CPython would otherwise bind them on each call.
 pack_int32: Final = INT32.pack
 unpack_int32: Final = INT32.unpack_from
 
@@ -23,12 +23,12 @@ _BARE_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{1,16}")
 
 
 def hex_text(number: int) -> str:
-    """A session id or a zxid as ZooKeeper prints it: 0x and its 64 bits, without a sign."""
+    """Format a session id or zxid as ZooKeeper does: 0x and the unsigned 64 bits."""
     return f"{number & 0xFFFFFFFFFFFFFFFF:#x}"
 
 
 def whole_of(given: object, name: str, least: int = INT32_MIN, most: int = INT32_MAX) -> int:
-    """A whole number within these bounds, from JSON or text: 3, 3.0 or "3". Raises ValueError, which has the `name`."""
+    """Parse a bounded integer from JSON or text: 3, 3.0 or "3". Raises a ValueError that mentions `name`."""
     number = given
     if (isinstance(given, str) and _WHOLE.fullmatch(given)) or (isinstance(given, float) and given.is_integer()):
         number = int(given)
@@ -39,9 +39,9 @@ def whole_of(given: object, name: str, least: int = INT32_MIN, most: int = INT32
 
 
 def long_of(given: object) -> int:
-    """A zxid or a session id, signed: from a number, from text with 0x, or from decimal text. Raises ValueError.
+    """Parse a zxid or session id as a signed integer, from a number, 0x text or decimal text. Raises ValueError.
 
-    Hexadecimal without 0x is refused, because 100000009 beside 10000000a would silently be read as decimal.
+    Hexadecimal without 0x is rejected, because 100000009 would silently be read as decimal while 10000000a would not.
     """
     number = given
     if isinstance(given, str):
@@ -58,5 +58,5 @@ def long_of(given: object) -> int:
 
 
 def signed64(bits: int) -> int:
-    """The number that `hex_text` prints as these bits. A negative one stays as it is."""
+    """Interpret 64 bits as a signed integer. A negative number is returned unchanged."""
     return bits - (1 << 64) if bits >> 63 > 0 else bits

@@ -1,10 +1,10 @@
-"""What a Kerberos principal is called in ACLs, by the settings that Apache's server has for it.
+"""Maps a Kerberos principal to its name in ACLs, using the same settings as Apache's server.
 
     principal                          alice@EXAMPLE.ORG    zookeeper/zk1@EXAMPLE.ORG
-    first, auth_to_local shortens it   alice                zookeeper
-    then host and realm come back      alice@EXAMPLE.ORG    zookeeper/zk1@EXAMPLE.ORG
+    shortened by auth_to_local         alice                zookeeper
+    host and realm appended again      alice@EXAMPLE.ORG    zookeeper/zk1@EXAMPLE.ORG
 
-unless settings leave these away. A principal that no rule shortens keeps the whole name.
+Settings can omit the host and the realm. A principal that matches no rule keeps its full name.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ _REFERENCE: Final = re.compile(r"\\(.)|\$(\d)", re.DOTALL)
 
 
 class Rule(NamedTuple):
-    """One of auth_to_local.
+    """One auth_to_local rule.
 
     Attributes:
-        components: how many the principals have that it is about; None is DEFAULT, for all of the server's own realm.
-        form: what is made of them first: `$0` is the realm, `$1` the first component.
-        fits: that has to be so.
-        replaced, replacement, is_global: as in `sed`; None replaces nothing.
+        components: The number of components in matching principals. None is DEFAULT, which matches the server's realm.
+        form: The template to expand first. `$0` is the realm, and `$1` the first component.
+        fits: A pattern that the expanded template must match.
+        replaced, replacement, is_global: A substitution as in `sed`. None replaces nothing.
     """
 
     components: int | None = None
@@ -39,14 +39,14 @@ class Rule(NamedTuple):
 
 
 class NameRules(NamedTuple):
-    """All that decides what a principal is called."""
+    """The settings that map a principal to a user name."""
 
     rules: tuple[Rule, ...] = (Rule(),)
     removes_host: bool = False
     removes_realm: bool = False
 
     def user_of(self, principal: str, own_realm: str) -> str:
-        """Raises AuthFailedError for one that no ACL could name."""
+        """Return the user name of a principal. Raises AuthFailedError if no ACL could name it."""
         match = _PRINCIPAL.fullmatch(principal)
         if match is None:
             raise AuthFailedError
@@ -66,7 +66,10 @@ class NameRules(NamedTuple):
 
 
 def parse_rules(text: str) -> tuple[Rule, ...]:
-    """As krb5.conf and Hadoop write them: `RULE:[2:$1@$0](hdfs@EXAMPLE.ORG)s/.*/hdfs/ DEFAULT`. Raises ValueError."""
+    """Parse rules as in krb5.conf and Hadoop: `RULE:[2:$1@$0](hdfs@EXAMPLE.ORG)s/.*/hdfs/ DEFAULT`.
+
+    Raises ValueError for invalid syntax.
+    """
     rules = []
     start, end = 0, len(text.rstrip())
     while start < end:
@@ -103,7 +106,7 @@ def _rule(match: re.Match[str]) -> Rule:
 
 
 def _shortened(rule: Rule, parts: list[str], own_realm: str) -> str | None:
-    """What the rule makes of a principal; None if it is not about it."""
+    """Apply a rule to a principal. Return None if the rule does not match."""
     if rule.components is None:
         return parts[1] if parts[0] == own_realm else None
     if len(parts) - 1 != rule.components:
@@ -113,7 +116,7 @@ def _shortened(rule: Rule, parts: list[str], own_realm: str) -> str | None:
         return None
     if rule.replaced is None:
         return base
-    # Java's references to groups are `$1`.
+    # Java writes group references as `$1`.
     return rule.replaced.sub(
         lambda found: _REFERENCE.sub(lambda part: part[1] or found[int(part[2])] or "", rule.replacement),
         base,

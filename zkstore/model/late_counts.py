@@ -1,9 +1,9 @@
-"""Long parents count their children once a segment.
+"""Defers the Stat updates of parents with large data to the end of a segment.
 
-A record is one piece of bytes, so its data is copied when a child comes or goes, and read through for the digest. That
-is nothing for most parents, and half a millisecond for one of a megabyte; a session may end with thousands of
-ephemerals there. So where a whole segment is applied, what a long parent has to count is added up here, and comes into
-its record when the segment ends, or before anybody looks.
+A record is a single bytes object, so creating or deleting a child copies and checksums the parent's data. That is
+expensive for a parent of a megabyte, and closing one session may delete thousands of its children. So while a segment
+is applied, the changes to a large parent are accumulated here. They are written to its record when the segment ends, or
+before the record is read.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from zkstore.checksum import crc32
 from zkstore.model.record import CHILDREN_FROM_END, image_end, with_children
 
 LONG_BYTES: Final = 4096
-"""Of a record: copying less than that costs no more than adding up."""
+"""The record size above which updates are deferred. Copying a smaller record costs no more than deferring."""
 
 
 class LateCounts:
-    """What the records of some parents in one tree lack.
+    """The child changes that have not been written to their parents' records yet.
 
     Attributes:
-        are_kept: whether long parents count late now: from `keep` until the segment ends.
-        owed: path to how many children came or went, by how many they are more, and the last one's zxid.
+        are_kept: Whether updates are being deferred, which is from `begin` to the end of the segment.
+        owed: For each parent's path: (number of changes, change in the number of children, last zxid).
     """
 
     __slots__ = ("_heads", "are_kept", "owed")
@@ -30,22 +30,22 @@ class LateCounts:
     def __init__(self) -> None:
         self.are_kept = False
         self.owed: dict[bytes, tuple[int, int, int]] = {}
-        # Of those that have only counted since: the CRC of path and record up to where counting changes them.
+        # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
         self._heads: dict[bytes, int] = {}
 
     def keep(self) -> None:
-        """A segment begins to be applied."""
+        """Start deferring updates, at the start of a segment."""
         self.are_kept = True
 
     def add(self, parent: bytes, changes: int, difference: int, zxid: int) -> None:
-        """Children came or went."""
+        """Record that children of `parent` were created or deleted."""
         owed = self.owed.get(parent)
         if owed is not None:
             changes, difference = changes + owed[0], difference + owed[1]
         self.owed[parent] = changes, difference, zxid
 
     def settle(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> None:
-        """Bring the records up to date."""
+        """Write the deferred updates to the records."""
         for path, owed in self.owed.items():
             before = records[path]
             if path not in touched:
@@ -54,10 +54,9 @@ class LateCounts:
         self.owed = {}
 
     def end(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
-        """The segment ends: bring the records up to date.
+        """Write the deferred updates at the end of a segment, and stop deferring.
 
-        Gives those that nothing else has touched as they were before, which are not in `touched` yet, and what they
-        change in the tree's digest.
+        Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.
         """
         self.are_kept = False
         if self._heads:

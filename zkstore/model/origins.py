@@ -1,8 +1,8 @@
-"""The address and the identities of each client that writes, as the log notes them beside the txns.
+"""The address and identities of each writing client, which the log stores alongside the txns.
 
-Notes stand in segments (`wire.segment`), between no txns and with no zxid of their own: a session's first txn, and its
-first one after its client came from elsewhere or proved another identity, travels with a note that says so. They
-change nothing in the tree; only readers of history use them.
+These origin notes are part of a segment (see `wire.segment`) and have no zxid of their own. A note accompanies a
+session's first txn, and its first txn after a change of address or identities. Notes do not affect the tree; only
+history readers use them.
 """
 
 from __future__ import annotations
@@ -13,22 +13,21 @@ from typing import Final, NamedTuple
 from zkstore.model.acl import Identity
 
 AS_BEFORE: Final = 0
-"""In place of a note's zxid: it repeats what has been so for as long as nothing else was said."""
+"""Used as a note's zxid when the note only repeats an origin that has not changed."""
 
 _IDENTITIES_MAX: Final = 8
 _ID_LETTERS_MAX: Final = 200
 
 
 class Origin(NamedTuple):
-    """Where a client is, `host:port`, or "" where that is not known, and the identities it has proved beside its
-    address, as they stand in ACLs: of a password that is a digest."""
+    """A client's `host:port` ("" if unknown) and its other identities, in ACL form: passwords appear as digests."""
 
     address: str
     identities: tuple[tuple[str, str], ...]
 
 
 class OriginNote(NamedTuple):
-    """From `zxid` on, whatever the session asks for comes from there; or it is `AS_BEFORE`."""
+    """States that a session's requests come from `origin`, starting at `zxid`, which may be `AS_BEFORE`."""
 
     zxid: int
     session_id: int
@@ -36,10 +35,9 @@ class OriginNote(NamedTuple):
 
 
 def make(identities: Sequence[Identity], port: int) -> Origin:
-    """The origin of a connection with these identities, of which the first is where it comes from.
+    """Return the origin of a connection with these identities, of which the first is its address.
 
-    A client may prove as much as it likes; so that notes stay small, the first few identities count, and their
-    beginnings.
+    To keep notes small, only the first few identities are kept, and long ids are truncated.
     """
     address = ""
     proved: dict[tuple[str, str], None] = {}

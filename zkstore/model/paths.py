@@ -1,8 +1,8 @@
-"""Paths: which bytes name a znode, and how a path splits and joins.
+"""Znode paths: validation, splitting and joining.
 
-A path is `bytes`, the UTF-8 form it has on the wire. The rules are those of ZooKeeper's own validator, which looks
-at UTF-16 units: whatever needs a surrogate there, or arrives as malformed UTF-8, is illegal here. Only writes check
-a path; a read of an illegal one simply finds nothing.
+A path is `bytes`, in the UTF-8 form that it has on the wire. The rules are those of ZooKeeper's validator, which checks
+UTF-16 units. So characters that need a surrogate pair are illegal, as is malformed UTF-8. Only writes validate their
+path; a read of an illegal path simply finds nothing.
 """
 
 from __future__ import annotations
@@ -17,36 +17,36 @@ from zkstore.model.stat import COUNTER_MAX
 ROOT: Final = b"/"
 
 CONFIG: Final = b"/zookeeper/config"
-"""Its data names the members of the ensemble."""
+"""The znode that holds the ensemble's membership."""
 
 SEQUENTIAL: Final = b"%b%010d"
-"""The path of a sequential znode: what was asked for, and its parent's counter of creations."""
+"""The format of a sequential znode's path: the requested path, then the parent's sequence counter."""
 
 PLAIN_CHARACTERS: Final = b"0123456789-_:abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-"""Every name that is made of these is legal, and most names are. About the others, `check` must tell."""
+"""Any name made of these characters is legal, which covers most names. Other names need `check`."""
 
 PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 
 _NUMBERED: Final = re.compile(rb"(?<![0-9])[0-9]{10}\Z")
 
-# One element after another, none empty, none `.` or `..`. Each is possessive, so that a refusal costs one pass, too.
-# All together are not: Python matches possessive groups wrongly until 3.11.5.
+# Matches a series of names, none of them empty, `.` or `..`. Each name is possessive, so rejection takes linear time.
+# The outer group is not, because Python before 3.11.5 matches possessive groups incorrectly.
 _LEGAL_ASCII: Final = re.compile(rb"(?:/(?!\.\.?(?:/|\Z))[ -.0-~]++)+|/")
 
-# The same over characters. Strict UTF-8 decoding has refused lone surrogates before this looks at them.
+# The same pattern for decoded text. Strict UTF-8 decoding has already rejected lone surrogates.
 _LEGAL_TEXT: Final = re.compile(
     r"(?:/(?!\.\.?(?:/|\Z))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]++)+"
 )
 
 
 def text_of(path: bytes) -> str:
-    """A path in a message for people; one from a damaged tree may hold anything."""
+    """Decode a path for a message. A path from a corrupt tree may contain any bytes."""
     return path.decode("utf-8", "backslashreplace")
 
 
 def check(path: bytes) -> None:
-    """Raise BadArgumentsError unless `path` is absolute and every element of it may name a znode."""
+    """Raise BadArgumentsError unless `path` is absolute and all of its names are legal."""
     if _LEGAL_ASCII.fullmatch(path):
         return
     if path.isascii():
@@ -61,7 +61,7 @@ def check(path: bytes) -> None:
 
 
 def flaw(path: bytes) -> str:
-    """What `check` has against a path, for people; "" for nothing."""
+    """Return a readable reason why `check` rejects a path, or "" if the path is valid."""
     try:
         check(path)
     except BadArgumentsError:
@@ -79,10 +79,10 @@ def flaw(path: bytes) -> str:
 
 
 def requested_parent(path: bytes) -> bytes:
-    """The parent of a path that a create or a delete names, before the rest of it has been checked.
+    """Return the parent of a path in a create or delete, before the path is fully validated.
 
-    A sequential create may ask for `/a/`, and a missing parent is reported before an illegal name: so this asks only
-    for what splitting needs. Raises BadArgumentsError if there is no slash, or a NUL anywhere.
+    A sequential create may name `/a/`, and a missing parent is reported before an illegal name. So this raises
+    BadArgumentsError only if the path has no slash or contains a NUL.
     """
     if b"/" not in path or b"\0" in path:
         raise BadArgumentsError(path)
@@ -90,46 +90,45 @@ def requested_parent(path: bytes) -> bytes:
 
 
 def is_at_or_below(path: bytes, top: bytes) -> bool:
-    """Whether `path` belongs to the subtree that begins at `top`."""
+    """Return whether `path` is in the subtree rooted at `top`."""
     return top == ROOT or path == top or path.startswith(top + b"/")
 
 
 def parent_of(path: bytes) -> bytes:
-    """The text before the last slash, b"/" for a top-level path. The root is its own parent."""
+    """Return the path's parent. The root is its own parent."""
     slash = path.rfind(b"/")
     return path[:slash] if slash > 0 else ROOT
 
 
 def name_of(path: bytes) -> bytes:
-    """The text after the last slash; b"" for the root."""
+    """Return the part after the last slash, which is b"" for the root."""
     return path[path.rfind(b"/") + 1 :]
 
 
 def join(parent: bytes, name: bytes) -> bytes:
-    """The path of the child `name` under `parent`."""
+    """Return the path of the child `name` under `parent`."""
     return b"/" + name if parent == ROOT else parent + b"/" + name
 
 
 def ancestors(path: bytes) -> Iterator[bytes]:
-    """All proper ancestors, the nearest first and the root last; none for the root itself."""
+    """Yield all proper ancestors, from the parent up to the root."""
     while path != ROOT:
         path = parent_of(path)
         yield path
 
 
 def sequential(path: bytes, counter: int) -> bytes:
-    """`path` with the parent's counter of creations appended, ten characters wide, or eleven: 0000000007, -000000007,
-    -2147483648."""
+    """Append a sequence counter of ten or eleven characters: 0000000007, -000000007 or -2147483648."""
     return SEQUENTIAL % (path, counter)
 
 
 def number_of(path: bytes) -> int | None:
-    """The number with which a sequential name ends; None for other names."""
+    """Return the sequence number at the end of a name, or None if there is none."""
     match = _NUMBERED.search(path)
     number = COUNTER_MAX if match is None else int(match[0])
     return number if number < COUNTER_MAX else None
 
 
 def is_zookeepers(path: bytes) -> bool:
-    """Whether this is /zookeeper or below it, where the servers keep their own znodes."""
+    """Return whether the path is /zookeeper or below it, where servers keep their own znodes."""
     return path == b"/zookeeper" or path.startswith(b"/zookeeper/")

@@ -1,4 +1,4 @@
-"""The paths of quotas in the tree. `quotas` has their limits and counts."""
+"""The paths of quota znodes. Limits and usage are in `quotas`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ZOOKEEPERS: Final = b"/zookeeper"
 
 
 def find(children: Mapping[bytes, Iterable[bytes]]) -> dict[bytes, None]:
-    """All active quotas, for a tree that was just loaded, from each parent's `children`."""
+    """Return the paths with an active quota in a freshly loaded tree, given each parent's `children`."""
     governed_paths: dict[bytes, None] = {}
     generation = [QUOTA_ROOT]
     while generation:
@@ -27,7 +27,7 @@ def find(children: Mapping[bytes, Iterable[bytes]]) -> dict[bytes, None]:
 
 
 def governed_by(path: bytes) -> bytes | None:
-    """Of a limits or stats znode, the path whose quota it describes; None for any other znode, and for the root's."""
+    """Return the path that a limits or stats znode describes. Return None for other znodes and for the root's."""
     if not (path.startswith(QUOTA_ROOT) and path.endswith((LIMITS_NAME, STATS_NAME))):
         return None
     governed = parent_of(path)[len(QUOTA_ROOT) :]
@@ -35,13 +35,15 @@ def governed_by(path: bytes) -> bytes | None:
 
 
 def is_beyond_undo(path: bytes, *, is_there_still: bool) -> bool:
-    """Whether what happened to a znode is the servers' own matter: all below /zookeeper but the quotas that people set.
-    What these count comes and goes with them; between, the servers keep it right."""
+    """Return whether undo must skip a znode: everything under /zookeeper, except the quotas that users set.
+
+    A stats znode is created and deleted with its quota. While it exists, the servers maintain it.
+    """
     if path.startswith(QUOTA_ROOT + ROOT):
         return is_there_still and path.endswith(STATS_NAME)
     return is_zookeepers(path)
 
 
 def is_zookeepers(path: bytes) -> bool:
-    """Whether a znode is /zookeeper, or lies below it."""
+    """Return whether the path is /zookeeper or below it."""
     return path == _ZOOKEEPERS or path.startswith(_ZOOKEEPERS + ROOT)

@@ -1,11 +1,11 @@
-"""Quotas: how much may lie below a znode, and how much does. ZooKeeper keeps both in znodes of their own:
+"""Quotas: the limits on a subtree, and its current usage. ZooKeeper stores both in znodes:
 
-    /zookeeper/quota<path>/zookeeper_limits   written by clients: "count=10,bytes=-1", and hard limits after it
-    /zookeeper/quota<path>/zookeeper_stats    written by clients once, kept up to date by the servers
+    /zookeeper/quota<path>/zookeeper_limits   written by clients: "count=10,bytes=-1", optionally with hard limits
+    /zookeeper/quota<path>/zookeeper_stats    created by clients, then maintained by the servers
 
-A limits znode makes the quota active. From then on each change at or below `<path>` adjusts the stats znode's data,
-with no version, no zxid and no watch event, so that all servers do it alike while they apply. A change counts for the
-deepest quota above it only. `replica.leading.prepare` decides what is refused. Source: administrator's guide, Quotas.
+Creating the limits znode activates the quota. From then on, every server updates the stats znode as it applies a change
+at or below `<path>`, without a new version, zxid or watch event. A change counts only towards the deepest quota above
+it. `replica.leading.prepare` enforces the limits. See "Quotas" in ZooKeeper's administrator's guide.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _NUMBER: Final = re.compile(rb"-?[0-9]{1,19}")
 
 
 class Quota(NamedTuple):
-    """The numbers in a limits or stats znode: how many znodes, how many bytes of data. -1 is no limit."""
+    """The znode count and data bytes in a limits or stats znode. -1 means no limit."""
 
     znodes: int = -1
     data_bytes: int = -1
@@ -32,7 +32,7 @@ class Quota(NamedTuple):
 
     @classmethod
     def parse(cls, text: bytes | None) -> Quota:
-        """Read what clients wrote; what cannot be read counts as no limit, for there is nobody to tell."""
+        """Parse a znode's data. Malformed fields mean no limit, because there is no client to report an error to."""
         values: dict[bytes, int] = {}
         for item in _SEPARATORS.split((text or b"").replace(b"=;", b";")):
             key, _, value = item.partition(b"=")
@@ -48,12 +48,12 @@ class Quota(NamedTuple):
 
 
 def usage_text(count: int, bytes_: int) -> bytes:
-    """The data of a stats znode."""
+    """Return the data of a stats znode."""
     return b"count=%d,bytes=%d" % (count, bytes_)
 
 
 def governing(tree: Tree, path: bytes) -> bytes | None:
-    """The deepest path at or above `path` that has an active quota."""
+    """Return the deepest path at or above `path` that has an active quota, if any."""
     if path in tree.quotas:
         return path
     for ancestor in ancestors(path):
@@ -63,12 +63,12 @@ def governing(tree: Tree, path: bytes) -> bytes | None:
 
 
 def limits(tree: Tree, path: bytes) -> Quota:
-    """What may lie below a path that has an active quota."""
+    """Return the limits of a path that has an active quota."""
     return Quota.parse(_data(tree, QUOTA_ROOT + path + LIMITS_NAME))
 
 
 def usage(tree: Tree, path: bytes) -> Quota | None:
-    """What does lie there, as far as its stats znode tells; None without one, for then nobody counts."""
+    """Return the usage in a path's stats znode, or None if there is no such znode and usage is not tracked."""
     stats_path = QUOTA_ROOT + path + STATS_NAME
     return Quota.parse(_data(tree, stats_path)) if stats_path in tree.records else None
 
@@ -77,7 +77,7 @@ def usage(tree: Tree, path: bytes) -> Quota | None:
 
 
 def created(tree: Tree, path: bytes, data_bytes: int) -> None:
-    """A znode has been created."""
+    """Update the quotas after a znode was created."""
     governed = governed_by(path)
     if governed is not None:
         if path.endswith(LIMITS_NAME):
@@ -88,7 +88,7 @@ def created(tree: Tree, path: bytes, data_bytes: int) -> None:
 
 
 def deleted(tree: Tree, path: bytes, data_bytes: int) -> None:
-    """A znode has been deleted."""
+    """Update the quotas after a znode was deleted."""
     governed = governed_by(path)
     if governed is not None and path.endswith(LIMITS_NAME):
         tree.quotas.pop(governed, None)
@@ -96,7 +96,7 @@ def deleted(tree: Tree, path: bytes, data_bytes: int) -> None:
 
 
 def resized(tree: Tree, path: bytes, difference_bytes: int) -> None:
-    """A znode's data has changed by so many bytes."""
+    """Update the quotas after a znode's data changed in size."""
     if difference_bytes:
         _adjust(tree, path, 0, difference_bytes)
 
@@ -110,7 +110,7 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
 
 
 def _count(tree: Tree, path: bytes) -> tuple[int, int]:
-    """Znodes at and below `path`, and the bytes of their data."""
+    """Return the number of znodes at and below `path`, and the total size of their data."""
     count = bytes_ = 0
     generation = [path] if path in tree.records else []
     while generation:

@@ -1,16 +1,14 @@
-"""A znode's record: all there is to know of one znode, as one immutable bytes object.
+"""A znode's record: its complete state as one immutable bytes object.
 
     | data length, int32, -1 for null | data | Stat, 68 bytes | extras |
-    |<------------- the image: the body of a getData answer ->|
+    |<------ the record image: the body of a getData reply -->|
 
-Extras are empty for an ordinary znode (open ACL; persistent or ephemeral), which nearly all are; else
-msgpack of [stored owner, [[perms, scheme, id], ...]], where the stored owner tells containers and TTL
-znodes, whose Stat shows owner 0. A third item, true, stands there only where the counter of sequential
-names has passed 2147483647 and is below zero.
+Nearly all znodes are persistent or ephemeral with the open ACL, and have no extras. Otherwise the extras are the
+msgpack of [stored owner, [[perms, scheme, id], ...]]. The stored owner identifies containers and TTL znodes, whose Stat
+shows owner 0. A third item, true, is present only if the sequence counter has passed 2147483647 and is negative.
 
-Because a record is immutable, a reader may keep it while the tree moves on; because its front is the
-wire's own form, a getData is a dict look-up; because it is complete, the digest of a znode is one CRC
-and a checkpoint stores it as it is.
+A record is immutable, so a reader can keep it while the tree changes. It starts with the wire format, so a getData is
+one dict lookup. It is self-contained, so a znode's digest is one CRC and a checkpoint stores it unchanged.
 """
 
 from collections.abc import Callable, Iterable
@@ -28,18 +26,18 @@ from zkstore.model.txns import AclEntries
 
 _ZXID: Final = Struct(">q")
 
-# What changes in a parent: cversion, numChildren and pzxid, a Stat's end.
+# The end of a Stat, with the fields that a child changes: cversion, numChildren and pzxid.
 _CHILDREN_FIELDS: Final = Struct(">i16siq")
 CHILDREN_FROM_END: Final = _CHILDREN_FIELDS.size
 _CVERSION_MAX: Final = 0x7FFFFFFF
-_LONG_BYTES: Final = 16384  # from here on, a copy costs more than what spares a second one
+_LONG_BYTES: Final = 16384  # Above this size, avoiding a second copy is worth the cost of a memoryview.
 IMAGE_OVERHEAD: Final = INT32.size + STAT_BYTES
 
 OVERFLOWED_END: Final = 0xC3
-"""The last byte of a record whose counter has overflowed, which is msgpack's true; few others have it."""
+"""The last byte of a record whose counter has overflowed: msgpack's true. Few other records end with it."""
 
 _KINDS_SHARED: Final = 1024
-_SHARED_BYTES_MAX: Final = 1024  # so that little stays in memory when their znodes are gone
+_SHARED_BYTES_MAX: Final = 1024  # Larger extras are not cached, so that little memory outlives their znodes.
 
 CONTAINER_OWNER: Final = -0x8000000000000000
 TTL_OWNER_MARK: Final = 0xFF
@@ -47,8 +45,7 @@ TTL_MS_MAX: Final = 0xFFFFFFFFFF
 
 
 class Extras(NamedTuple):
-    """What only some znodes have: an ACL that is not open, a stored owner that the Stat does not show, or a counter of
-    sequential names that `has_overflowed`."""
+    """The optional part of a record: a non-open ACL, an owner that the Stat hides, or an overflowed counter."""
 
     owner: int
     acl: tuple[Acl, ...]
@@ -63,7 +60,7 @@ def make(
     *,
     has_overflowed: bool = False,
 ) -> bytes:
-    """The record of a znode. `owner` is the stored one; it equals the Stat's for ordinary znodes."""
+    """Build a record. `owner` is the stored owner, which for ordinary znodes equals the Stat's."""
     if data is None:
         image = pack_int32(-1) + STAT.pack(*stat)
     else:
@@ -79,47 +76,47 @@ def _packed(*extras: object) -> bytes:
 
 
 def image_end(record: bytes) -> int:
-    """Where the image ends and the extras begin."""
+    """Return the offset at which the record image ends and the extras begin."""
     (length,) = unpack_int32(record)
     return IMAGE_OVERHEAD + (length if length > 0 else 0)
 
 
 def data_of(record: bytes) -> bytes | None:
-    """The znode's data; None where it is null."""
+    """Return the znode's data, or None if it is null."""
     (length,) = unpack_int32(record)
     return None if length < 0 else record[4 : 4 + length]
 
 
 def data_bytes_of(records: Iterable[bytes]) -> int:
-    """How much data these znodes have together."""
+    """Return the total size of the data in these records."""
     unpack = unpack_int32
     return sum([length for (length,) in map(unpack, records) if length > 0])
 
 
 def with_data_of_same_length(record: bytes, data: bytes) -> bytes:
-    """The record of a znode that has data, with other data and all else as it is."""
+    """Return the record with its data replaced by other data of the same length."""
     return record[: INT32.size] + data + record[INT32.size + len(data) :]
 
 
 def stat_of(record: bytes) -> Stat:
-    """The znode's Stat."""
+    """Return the znode's Stat."""
     return Stat(*STAT.unpack_from(record, image_end(record) - STAT_BYTES))
 
 
 def czxid_of(record: bytes) -> int:
-    """The zxid of the txn that created the znode."""
+    """Return the zxid of the txn that created the znode."""
     czxid: int = _ZXID.unpack_from(record, image_end(record) - STAT_BYTES)[0]
     return czxid
 
 
 def with_stat(record: bytes, stat: Stat) -> bytes:
-    """The record of a znode with another Stat, and all else as it is."""
+    """Return the record with its Stat replaced."""
     end = image_end(record)
     return record[: end - STAT_BYTES] + STAT.pack(*stat) + record[end:]
 
 
 def with_children(record: bytes, end: int, changes: int, difference: int, zxid: int) -> bytes:
-    """The record of a znode, whose image ends at `end`, after so many children came or went, the last one by `zxid`."""
+    """Return a parent's record, whose image ends at `end`, updated for child changes of which the last is `zxid`."""
     at = end - CHILDREN_FROM_END
     cversion, kept, num_children, _ = _CHILDREN_FIELDS.unpack_from(record, at)
     cversion += changes
@@ -132,14 +129,14 @@ def with_children(record: bytes, end: int, changes: int, difference: int, zxid: 
 
 
 def stat_bytes_of(record: bytes) -> bytes:
-    """The znode's Stat as it goes on the wire."""
+    """Return the znode's Stat in wire format."""
     (length,) = unpack_int32(record)
     end = IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
     return record[end - STAT_BYTES : end]
 
 
 def extras_of(record: bytes) -> Extras | None:
-    """What comes after the image, or None for an ordinary znode."""
+    """Return the record's extras, or None for an ordinary znode."""
     end = image_end(record)
     if end == len(record):
         return None
@@ -149,7 +146,7 @@ def extras_of(record: bytes) -> Extras | None:
 
 @lru_cache(_KINDS_SHARED)
 def _shared(packed: bytes) -> Extras:
-    """The same object for the same bytes: of a million znodes, nearly all have one of a few ACLs."""
+    """Decode extras through a cache, because nearly all znodes share one of a few ACLs."""
     return _unpacked(packed, _shared_acl)
 
 
@@ -164,44 +161,44 @@ def _acl_of(entries: AclEntries) -> tuple[Acl, ...]:
 
 
 _shared_acl: Final = lru_cache(_KINDS_SHARED)(_acl_of)
-"""One for all sessions whose ephemerals have it, too."""
+"""Shares one ACL object between extras that differ only in their owner."""
 
 
 def acl_of(record: bytes) -> tuple[Acl, ...]:
-    """The znode's ACL; a record without extras has the open one."""
+    """Return the znode's ACL. A record without extras has the open ACL."""
     extras = extras_of(record)
     return OPEN_ACL if extras is None else extras.acl
 
 
 def counter_has_overflowed(record: bytes) -> bool:
-    """Whether a record says that its counter of sequential names is below zero."""
+    """Return whether the znode's sequence counter is negative."""
     extras = extras_of(record)
     return extras is not None and extras.has_overflowed
 
 
 def children_ever(record: bytes) -> int:
-    """How many children a znode ever had: its counter of sequential names, without a sign."""
+    """Return how many children the znode has ever had: its sequence counter, unsigned."""
     stat = stat_of(record)
     return children_created(stat.cversion, stat.num_children, has_overflowed=counter_has_overflowed(record)) % (1 << 32)
 
 
 def with_extras(record: bytes, extras: Extras) -> bytes:
-    """A znode's record with the same data and Stat, and these extras."""
+    """Return the record with its extras replaced."""
     return make(data_of(record), stat_of(record), extras.acl, extras.owner, has_overflowed=extras.has_overflowed)
 
 
 def digest_of(path: bytes, record: bytes) -> int:
-    """This znode's share of the tree's digest: a CRC over its path and all of its record."""
+    """Return the znode's contribution to the tree's digest: a CRC of its path and its whole record."""
     return crc32(record, crc32(path))
 
 
 def ttl_owner(ttl_ms: int) -> int:
-    """The stored owner of a TTL znode: 0xff in the high byte, the TTL in the low 40 bits; signed 64-bit."""
+    """Return a TTL znode's stored owner: a signed 64-bit value with 0xff on top and the TTL in the low 40 bits."""
     return (TTL_OWNER_MARK << 56 | ttl_ms) - (1 << 64)
 
 
 def ttl_ms_of(owner: int) -> int | None:
-    """The TTL that a stored owner encodes, or None if it is another kind of owner."""
+    """Return the TTL in a stored owner, or None if the owner is of another kind."""
     unsigned = owner & 0xFFFFFFFFFFFFFFFF
     if unsigned >> 40 == TTL_OWNER_MARK << 16:
         return unsigned & TTL_MS_MAX

@@ -1,12 +1,12 @@
-"""Sessions: what all servers know of one, the numbers that name them, and which have been silent for too long.
+"""Sessions: their replicated state, their ids, and expiry tracking.
 
-A session expires when nothing was heard of it for its timeout, rounded up to the next tick: a silent one dies
-between `timeout` and `timeout + tick` after its last touch, never earlier. Sessions that fall due in the same tick
-share a *bucket*. A touch, which every request is, only notes the time; the session is moved to its new bucket when
-its old one falls due, so that a busy session costs one move per timeout instead of one per request.
+A session expires after it has been silent for its timeout, rounded up to the next tick. That is between `timeout` and
+`timeout + tick` after its last touch, and never earlier. Sessions that are due in the same tick share a *bucket*. Every
+request touches its session, which only records the time. The session moves to a new bucket when its old one is due, so
+a busy session costs one move per timeout instead of one per request.
 
-The tracker knows live sessions only: one that it has reported as expired is out of it, though its closing txn has
-yet to run. `now_ms` is any clock that does not jump; the same one in every call.
+The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `now_ms` may
+come from any monotonic clock, as long as all calls use the same one.
 """
 
 from __future__ import annotations
@@ -19,40 +19,40 @@ from zkstore.checksum import crc32
 from zkstore.model.integers import signed64
 
 LOOKS_PER_EXPIRY: Final = 16
-"""Sessions looked at for one that may expire in a turn. Moving a touched one costs a microsecond, closing one a txn."""
+"""The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
 
 _SPREAD: Final = 40503
-"""Times this, numbers that follow each other lie far apart in 16 bits."""
+"""Multiplying by this spreads consecutive numbers across 16 bits."""
 
-_CONTAINER_OWNER: Final = -(1 << 63)  # the ephemeral owner that marks a container; no session may have it
+_CONTAINER_OWNER: Final = -(1 << 63)  # marks a container, so it must not be a session id
 
 
 _SESSION: Final = Struct(">qq")
 
 
 class SessionRecord(NamedTuple):
-    """What all servers know of a session: the timeout it was created with and its password."""
+    """A session's replicated state: its initial timeout and its password."""
 
     timeout_ms: int
     password: bytes
 
 
 def session_digest(session_id: int, session: SessionRecord) -> int:
-    """A session's share of the tree's digest."""
+    """Return a session's contribution to the tree's digest."""
     return crc32(session.password, crc32(_SESSION.pack(session_id, session.timeout_ms)))
 
 
 def negotiate(requested_ms: int, min_ms: int, max_ms: int) -> int:
-    """The session timeout to grant: what the client asked for, within the server's bounds."""
+    """Return the session timeout to grant: the requested one, clamped to the server's bounds."""
     return max(min_ms, min(requested_ms, max_ms))
 
 
 def first_session_id(server_id: int, now_ms: int) -> int:
-    """The first session id that a server hands out after a start; the next ones count up from it.
+    """Return the first session id that a server issues after it starts. Later ids count up from it.
 
-    From the top: the low 8 bits of the server's id, the low 40 bits of the clock, and 16 bits that keep servers apart
-    whose ids end alike and that start in the same moment; zeros up to server 255. Signed, as on the wire, so negative
-    where the id's low 8 bits are 128 or more; never 0, and never the mark of containers.
+    From the top, the id has the low 8 bits of the server id, the low 40 bits of the clock, and 16 more bits. Those
+    separate servers with the same low byte that start simultaneously, and are zero up to server 255. The result is
+    signed, as on the wire, so it is negative if the top byte is 128 or more. It is never 0 or the container marker.
     """
     apart = (server_id >> 8) * _SPREAD & 0xFFFF
     bits = (server_id & 0xFF) << 56 | (now_ms & 0xFF_FFFF_FFFF) << 16 | apart
@@ -61,18 +61,18 @@ def first_session_id(server_id: int, now_ms: int) -> int:
 
 
 class TrackedSession:
-    """What the tracker knows of one session."""
+    """The tracker's state for one session."""
 
     __slots__ = ("bucket_ms", "timeout_ms", "touched_ms")
 
     def __init__(self, timeout_ms: int, touched_ms: int) -> None:
         self.timeout_ms = timeout_ms
         self.touched_ms = touched_ms
-        self.bucket_ms = 0  # where it stands; never later than its deadline
+        self.bucket_ms = 0  # its current bucket, which is never later than its deadline
 
 
 class SessionTracker:
-    """The live sessions and when they expire. Inside, time is `now_ms` less all the time that was `postpone`d."""
+    """Tracks when live sessions expire. Its internal clock is `now_ms` minus all time passed to `postpone`."""
 
     __slots__ = ("_bucket_times", "_buckets", "_sessions", "_stalled_ms", "_tick_ms")
 
@@ -90,15 +90,15 @@ class SessionTracker:
         return session_id in self._sessions
 
     def add(self, session_id: int, timeout_ms: int, now_ms: int) -> None:
-        """Start to track a session that was heard of now. One that is tracked already starts anew."""
+        """Start tracking a session that was just active. A session that is already tracked starts over."""
         self.remove(session_id)
         session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms - self._stalled_ms)
         self._put(session_id, session)
 
     def touch(self, session_id: int, now_ms: int, timeout_ms: int | None = None) -> bool:
-        """Note that a session was heard of. False if it is not alive, or no more.
+        """Record activity on a session. Return False if the session is not tracked.
 
-        `timeout_ms` is given when a reconnect has negotiated another one, which then holds.
+        Pass `timeout_ms` if a reconnect has negotiated a new timeout.
         """
         session = self._sessions.get(session_id)
         if session is None:
@@ -106,22 +106,22 @@ class SessionTracker:
         session.touched_ms = now_ms - self._stalled_ms
         if timeout_ms is not None and timeout_ms != session.timeout_ms:
             session.timeout_ms = timeout_ms
-            # A shorter timeout may be due before the bucket it stands in.
+            # A shorter timeout may expire before the current bucket is due.
             del self._buckets[session.bucket_ms][session_id]
             self._put(session_id, session)
         return True
 
     def remove(self, session_id: int) -> None:
-        """Forget a session, because it was closed; nothing happens if it is not tracked."""
+        """Stop tracking a closed session. An unknown session is ignored."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             del self._buckets[session.bucket_ms][session_id]
 
     def expired(self, now_ms: int, at_most: int) -> list[int]:
-        """Take out sessions whose time is over, at most `at_most` of them, and return their ids.
+        """Remove up to `at_most` expired sessions, and return their ids.
 
-        One call looks at a bounded number of sessions, so a long list may take several, and one of them may return
-        nothing while more are due. Until `next_due_ms` lies after `now_ms`, call again in the next turn.
+        Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
+        in each turn until `next_due_ms` is after `now_ms`.
         """
         clock_ms = now_ms - self._stalled_ms
         expired: list[int] = []
@@ -143,22 +143,22 @@ class SessionTracker:
 
     @property
     def next_due_ms(self) -> int | None:
-        """When `expired` next has something to look at; None while there is nothing to wait for."""
+        """When `expired` next has work to do, or None if there are no buckets."""
         return self._bucket_times[0] + self._stalled_ms if self._bucket_times else None
 
     def postpone(self, by_ms: int) -> None:
-        """Move every session's deadline by `by_ms`: the server itself stood still for so long and heard nobody."""
+        """Extend every deadline by `by_ms`, because the server was stalled for that long and could not receive."""
         self._stalled_ms += by_ms
 
     def timeout_ms(self, session_id: int) -> int | None:
-        """The timeout that holds for a session; None if it is not tracked."""
+        """Return a session's current timeout, or None if it is not tracked."""
         session = self._sessions.get(session_id)
         return None if session is None else session.timeout_ms
 
     def buckets(self) -> dict[int, list[int]]:
-        """All sessions by the time at which they expire unless they are heard of, the earliest first."""
+        """Return all session ids grouped by their deadline, earliest first."""
         by_deadline: dict[int, list[int]] = {}
-        for session_id, session in list(self._sessions.items()):  # It may be asked in a thread of its own.
+        for session_id, session in list(self._sessions.items()):  # Copied, because another thread may call this.
             by_deadline.setdefault(self._deadline_ms(session) + self._stalled_ms, []).append(session_id)
         return dict(sorted(by_deadline.items()))
 

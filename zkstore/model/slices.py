@@ -1,7 +1,7 @@
-"""Many znodes at once, as a checkpoint gives them: which are special, and which parent each has.
+"""Helpers that load znodes in batches: they find the special records, and group the paths by parent.
 
-A start with a million znodes consists of this. So nothing here is a loop over each znode as long as neighbours are
-alike, but a few passes that run in C over some hundred of them.
+This work dominates the startup time for a large tree. So as long as neighbouring znodes are similar, the helpers use
+built-in operations over hundreds of znodes at once instead of a Python loop.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _FIRST: Final = itemgetter(0)
 _SECOND: Final = itemgetter(1)
 _SPLIT: Final = methodcaller("rpartition", b"/")
 
-_ALIKE_BYTES_MAX: Final = 4096  # larger records are not worth a copy
+_ALIKE_BYTES_MAX: Final = 4096  # Larger records are not worth copying.
 _FEW: Final = 64
 
 
 def odd(paths: Sequence[bytes], records: Sequence[bytes], lengths: Sequence[int]) -> list[bytes]:
-    """The paths of those that have an owner, or anything after their image. Raises struct.error.
+    """Return the paths of the records that have an owner or extras. Raises struct.error for a malformed record.
 
-    `lengths` are those of the records.
+    `lengths` holds the length of each record.
     """
     if _are_plain_alike(records, lengths):
         return []
@@ -42,9 +42,9 @@ def odd(paths: Sequence[bytes], records: Sequence[bytes], lengths: Sequence[int]
 
 
 def _are_plain_alike(records: Sequence[bytes], lengths: Sequence[int]) -> bool:
-    """Whether all are of one length and plainly have no owner, nor anything after their image.
+    """Return whether all records have the same length, and evidently no owner or extras.
 
-    Each byte of the length and of the owner is compared in all of them at once.
+    Each byte of the data length and of the owner is compared across all records at once.
     """
     record_bytes, count = lengths[0], len(records)
     if not IMAGE_OVERHEAD <= record_bytes <= _ALIKE_BYTES_MAX or lengths.count(record_bytes) < count:
@@ -55,22 +55,22 @@ def _are_plain_alike(records: Sequence[bytes], lengths: Sequence[int]) -> bool:
 
 
 class Families:
-    """Each parent's children, the root being one of its own.
+    """Builds the index of each parent's children. The root is listed as its own child.
 
     Attributes:
-        children: parent's path to its children's, in the order in which they came; complete after `finish`.
+        children: The child paths of each parent, in the order added. It is complete after `finish`.
     """
 
     def __init__(self) -> None:
         self.children: dict[bytes, dict[bytes, None]] = {}
-        self._parent = b""  # of the newest ones, with a slash after
+        self._parent = b""  # the parent of `_newest`, with a trailing slash
         self._newest: list[bytes] = []
 
     def add(self, paths: Sequence[bytes]) -> None:
-        """Some more znodes, quickest in the order of their paths: then neighbours are often siblings.
+        """Add a batch of paths. Sorted input is fastest, because neighbours are then often siblings.
 
-        All are if each begins as the first one does up to its last slash, and has no further slash. No path has a
-        zero in it, which so tells where one begins.
+        The paths are siblings if each starts with the first one's parent and has no further slash. They are joined with
+        NUL for this test, which no path contains.
         """
         first, count = paths[0], len(paths)
         parent = first[: first.rfind(b"/") + 1]
@@ -89,7 +89,7 @@ class Families:
                 self._add_siblings(parent or b"/", map(_SECOND, grouped))
 
     def finish(self) -> None:
-        """Call this after the last znode."""
+        """Flush the pending siblings. Call this after the last batch."""
         if self._newest:
             self._add_siblings(self._parent[:-1] or b"/", self._newest)
             self._newest = []

@@ -1,4 +1,4 @@
-"""Stat: what ZooKeeper tells of a znode beside its data. Source: zookeeper.jute, `Stat`; 68 bytes, always whole."""
+"""Stat, a znode's metadata, as defined in zookeeper.jute. It always takes 68 bytes."""
 
 from struct import Struct
 from typing import Final, NamedTuple
@@ -7,29 +7,29 @@ STAT: Final = Struct(">qqqqiiiqiiq")
 STAT_BYTES: Final = STAT.size
 assert STAT_BYTES == 68
 
-# Where fields begin, counted from the end of a Stat, which is the end of most records, too.
+# Field offsets from the end of a Stat, which is also the end of most records.
 VERSION_FROM_END: Final = STAT_BYTES - 32
 CVERSION_FROM_END: Final = STAT_BYTES - 36
 OWNER_FROM_END: Final = STAT_BYTES - 44
 
 COUNTER_MAX: Final = 0x7FFFFFFF
-"""Of the counter of sequential names, which goes on at the least number of 32 bits."""
+"""The highest value of the sequence counter, after which it wraps to the lowest 32-bit integer."""
 
 
 class Stat(NamedTuple):
-    """The eleven fields in wire order.
+    """A znode's metadata, with the eleven fields in wire order.
 
         data, stat = await client.get("/settings")
         await client.set("/settings", b"fast", version=stat.version)
 
     Attributes:
-        czxid, mzxid, pzxid: zxid of the txn that created the znode, last set its data, last added or removed a child.
-        ctime_ms, mtime_ms: the leader's clock at czxid and mzxid, milliseconds since 1970-01-01 UTC.
-        version, aversion: changes of the data and of the ACL; 32-bit, wrapping.
-        cversion: children created plus children deleted; 32-bit, wrapping.
-        ephemeral_owner: the session that owns an ephemeral znode; 0 for every other kind.
-        data_length: bytes of data; 0 for null, too.
-        num_children: children now.
+        czxid, mzxid, pzxid: The zxids that created the znode, last set its data, and last added or removed a child.
+        ctime_ms, mtime_ms: The leader's clock at czxid and mzxid, in milliseconds since 1970-01-01 UTC.
+        version, aversion: The number of changes to the data and to the ACL. Both wrap at 32 bits.
+        cversion: The number of children created plus the number deleted. It wraps at 32 bits.
+        ephemeral_owner: The session that owns an ephemeral znode, and 0 for every other kind.
+        data_length: The size of the data in bytes, and 0 for null.
+        num_children: The current number of children.
     """
 
     czxid: int
@@ -46,17 +46,17 @@ class Stat(NamedTuple):
 
 
 def children_created(cversion: int, num_children: int, *, has_overflowed: bool = False) -> int:
-    """How many children a znode ever had: the counter of sequential names, 32-bit, wrapping.
+    """Return how many children a znode has ever had. This is its sequence counter, which wraps at 32 bits.
 
-    ZooKeeper stores this number and shows cversion = 2 x created - present, 32-bit; we store what is
-    shown and turn it round. The sign is lost on that way, so a znode whose counter `has_overflowed` says so itself.
+    ZooKeeper stores this number, and shows cversion = 2 x created - present. zkstore stores the shown value and inverts
+    the formula. That loses the sign, so the record has a separate `has_overflowed` flag.
     """
     created = ((cversion + num_children) & 0xFFFFFFFF) >> 1
     return created - 0x80000000 if has_overflowed else created
 
 
 def next_version(version: int) -> int:
-    """The version after a change: 32-bit, wrapping, and never -1, which means "any" in a request."""
+    """Return the version after a change. It wraps at 32 bits and skips -1, which means "any" in a request."""
     version += 1
     if version > 0x7FFFFFFF:
         return -0x80000000
@@ -64,5 +64,5 @@ def next_version(version: int) -> int:
 
 
 def wrap32(number: int) -> int:
-    """`number` as a signed 32-bit integer."""
+    """Wrap `number` to a signed 32-bit integer."""
     return (number + 0x80000000 & 0xFFFFFFFF) - 0x80000000

@@ -1,11 +1,11 @@
-"""The tree: every znode and every session, in memory, as of one zxid.
+"""The in-memory tree of all znodes and sessions at one zxid, like ZooKeeper's DataTree.
 
-`records` holds each znode's record by its path; everything else is an index over it that `Tree.load`
-can rebuild. Only `model.apply` changes a tree, through the few verbs below, and calls `seal` after each
-segment. What has changed since then is in `touched`, with what was there before, which serves two ends:
+`records` maps each path to its record. The other tables are indexes that `Tree.load` can rebuild. Only `model.apply`
+modifies a tree, and it calls `seal` after each segment. Until then, `touched` holds the previous record of every
+changed znode, for two purposes:
 
-- the digest of the whole tree is kept by difference: its cost is the number of changed znodes;
-- a checkpoint writes only these znodes. It takes them from a `capture`, in slices, while the tree moves on.
+- The tree's digest is updated incrementally, at a cost proportional to the number of changed znodes.
+- A checkpoint writes only the changed znodes. It reads them from a `capture` while the tree keeps changing.
 """
 
 from __future__ import annotations
@@ -30,23 +30,23 @@ from zkstore.model.sessions import session_digest as session_digest
 from zkstore.model.stat import OWNER_FROM_END, Stat
 
 DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
-"""A tree's digest is a sum in 64 bits."""
+"""A tree's digest is a sum modulo 2**64."""
 _OWNER: Final = Struct(">q")
 
 _SLICE: Final = 256
-_GAPPY_BYTES: Final = 200  # for each path; a dict that has just grown takes up to 120
+_GAPPY_BYTES: Final = 200  # bytes per path above which a dict is sparse; a dict that has just grown takes up to 120
 _FEW: Final = 64
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
 
 
 class Sums(NamedTuple):
-    """What is known of records before they are a tree's.
+    """Precomputed totals for the records passed to `Tree.of`.
 
     Attributes:
-        odd: the paths of all that may have an owner, or anything after their image; in order.
-        digest: the sum of their digests.
-        data_bytes: the lengths of all paths and records, without `IMAGE_OVERHEAD` for each.
+        odd: The sorted paths of all records that may have an owner or extras.
+        digest: The sum of the records' digests.
+        data_bytes: The total length of all paths and records, minus `IMAGE_OVERHEAD` for each.
     """
 
     odd: Sequence[bytes]
@@ -58,7 +58,7 @@ SumUp: TypeAlias = "Callable[[dict[bytes, bytes | None], dict[bytes, bytes], dic
 
 
 def sum_up(touched: dict[bytes, bytes | None], records: dict[bytes, bytes], dirty: dict[bytes, bytes | None]) -> int:
-    """Put the present records of the `touched` znodes into `dirty`, and return what they change in the digest."""
+    """Copy the current records of the `touched` znodes into `dirty`, and return the change in the digest."""
     get, crc = records.get, crc32
     change = 0
     for path, before in touched.items():
@@ -75,20 +75,20 @@ class Tree:
     """All znodes and sessions as of `zxid`.
 
     Attributes:
-        records: path to record, for every znode; the root's path is b"/".
-        special: path to extras, for the few znodes that have any.
-        children: parent's path to its children's full paths, in order of creation; no entry where there are none.
-        ephemerals: session id to the paths it owns.
-        reapable: containers and TTL znodes, with their stored owners.
-        overflowed_zxid: of the last txn by which one of their counters has passed an end, since the tree was loaded.
-        overflowed: znodes whose counter of sequential names has passed 2147483647, and is below zero.
-        quotas: paths with an active quota.
-        sessions: session id to session.
-        zxid: of the last txn applied.
-        digest: of all znodes and sessions, 64 bits, as of the last `seal`.
-        data_bytes: the lengths of all paths and data, ZooKeeper's approximate_data_size.
-        touched: paths changed since the last `seal`, with the record before, None where there was none.
-        late_counts: what long parents have to count by the next `seal`; `settle` brings their records up to date.
+        records: The record of every znode, by path. The root's path is b"/".
+        special: The decoded extras by path, for the few znodes that have any.
+        children: The full child paths of each parent, in order of creation. Childless znodes have no entry.
+        ephemerals: The paths that each session owns.
+        reapable: The containers and TTL znodes, with their stored owners.
+        overflowed: The znodes whose sequence counter has passed 2147483647 and is negative.
+        overflowed_zxid: The last txn since loading that changed the sign of a sequence counter.
+        quotas: The paths with an active quota.
+        sessions: The sessions by id.
+        zxid: The zxid of the last applied txn.
+        digest: The 64-bit digest of all znodes and sessions at the last `seal`.
+        data_bytes: The total length of all paths and data, which is ZooKeeper's approximate_data_size.
+        touched: The previous record of each path changed since the last `seal`, or None if the znode is new.
+        late_counts: The deferred Stat updates of large parents. `flush_counts` and `seal` write them.
     """
 
     __slots__ = (
@@ -125,12 +125,12 @@ class Tree:
         self.data_bytes = 0
         self.touched: dict[bytes, bytes | None] = {}
         self.late_counts = LateCounts()
-        self._dirty: dict[bytes, bytes | None] = {}  # what the next checkpoint has to write, with the records
+        self._dirty: dict[bytes, bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None
 
     @classmethod
     def new(cls) -> Tree:
-        """The tree of an empty server: ZooKeeper's four reserved znodes."""
+        """Return the tree of an empty server, with ZooKeeper's four reserved znodes."""
         tree = cls()
         for path, cversion, aversion, num_children, acl in (
             (b"/", -1, 0, 1, OPEN_ACL),
@@ -148,9 +148,9 @@ class Tree:
     def load(
         cls, items: Iterable[tuple[bytes, bytes]], sessions: dict[int, SessionRecord], zxid: int, digest: int
     ) -> Tree:
-        """The tree with these znodes, given as (path, record) in any order, a later one in place of an earlier one.
+        """Build a tree from (path, record) pairs in any order. A later pair replaces an earlier one with that path.
 
-        Raises DamageError where a record is none, or the digest differs from `digest`.
+        Raises DamageError if a record is malformed or the digest differs from `digest`.
         """
         records = dict(items)
         paths, values = list(records), list(records.values())
@@ -165,11 +165,11 @@ class Tree:
         zxid: int,
         digest: int,
     ) -> Tree:
-        """The tree that a checkpoint holds: its znodes, some at a time, as paths and their records, each path once.
+        """Build a tree from a checkpoint's batches of paths and records. Each path must occur once.
 
-        In any order, and quickest in that of the paths. Raises DamageError where a record is none, or the digest
-        differs from `digest`. This is most of the start time of a server, and so written as passes that run in C over
-        some hundred znodes, and not as a loop over each.
+        Any order works, but path order is fastest. This dominates a server's startup time, so it processes whole
+        batches with built-in operations. Raises DamageError if a record is malformed or the digest differs from
+        `digest`.
         """
         tree = cls()
         records = tree.records
@@ -201,8 +201,10 @@ class Tree:
         sessions: dict[int, SessionRecord],
         zxid: int,
     ) -> Tree:
-        """The tree whose `records` and `children` these are; they belong to it from then on. The root is one of its own
-        children here, as `slices.Families` has it."""
+        """Build a tree that takes ownership of `records` and `children`.
+
+        `children` must list the root as its own child, as `bulk_load.ChildIndexBuilder` does.
+        """
         tree = cls()
         tree.records = records
         tree.digest, tree.data_bytes = sums.digest, sums.data_bytes
@@ -210,7 +212,7 @@ class Tree:
         return tree
 
     def _take(self, paths: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
-        """Count some more records, `values`; the paths of those that are special."""
+        """Add a batch of records to the totals, and return the paths of those with an owner or extras."""
         self.digest += sum(map(crc32, values, map(crc32, paths)))
         lengths = list(map(len, values))
         self.data_bytes += sum(map(len, paths)) + sum(lengths) - IMAGE_OVERHEAD * len(paths)
@@ -223,7 +225,7 @@ class Tree:
         sessions: dict[int, SessionRecord],
         zxid: int,
     ) -> None:
-        """All records are there."""
+        """Build the indexes once all records are loaded."""
         records = self.records
         for path in odd:
             self._index_owner(path, records[path])
@@ -241,37 +243,37 @@ class Tree:
         self.digest &= DIGEST_MASK
         self.zxid = zxid
 
-    # --- asking -----------------------------------------------------------------------------------
+    # --- queries ----------------------------------------------------------------------------------
 
     def stat(self, path: bytes) -> Stat:
-        """The Stat of a znode that exists."""
+        """Return the Stat of an existing znode."""
         return records_.stat_of(self.records[path])
 
     def acl(self, path: bytes) -> tuple[Acl, ...]:
-        """The ACL of a znode that exists."""
+        """Return the ACL of an existing znode."""
         extras = self.special.get(path)
         return OPEN_ACL if extras is None else extras.acl
 
     def stored_owner(self, path: bytes) -> int:
-        """Whose ephemeral a znode is, or the mark of a container or TTL znode, or 0."""
+        """Return an ephemeral's session id, the marker of a container or TTL znode, or 0."""
         extras = self.special.get(path)
         return self.stat(path).ephemeral_owner if extras is None else extras.owner
 
     # --- changing: for `model.apply` only ---------------------------------------------------------
 
     def put(self, path: bytes, record: bytes) -> None:
-        """A znode's record is now `record`."""
+        """Set a znode's record."""
         if path not in self.touched:
             self.touched[path] = self.records.get(path)
         self.records[path] = record
 
     def add(self, path: bytes, parent: bytes, record: bytes) -> None:
-        """A znode that was not there."""
+        """Add a new znode."""
         self.add_plain(path, parent, record, len(path) + records_.image_end(record) - IMAGE_OVERHEAD)
         self._index_owner(path, record)
 
     def add_plain(self, path: bytes, parent: bytes, record: bytes, size_bytes: int) -> None:
-        """A znode that was not there, without an owner and with the open ACL; its path and data have `size_bytes`."""
+        """Add a new znode with no owner and the open ACL. `size_bytes` is the size of its path and data."""
         if path not in self.touched:
             self.touched[path] = None
         self.records[path] = record
@@ -283,7 +285,7 @@ class Tree:
         self.data_bytes += size_bytes
 
     def remove(self, path: bytes, parent: bytes) -> None:
-        """A znode without children is gone."""
+        """Remove a childless znode."""
         record = self.records.pop(path)
         if self.late_counts.owed:
             self.late_counts.owed.pop(path, None)
@@ -311,23 +313,23 @@ class Tree:
             self.overflowed.pop(path, None)
 
     def open_session(self, session_id: int, session: SessionRecord) -> None:
-        """A session exists from now on."""
+        """Add a session."""
         self.sessions[session_id] = session
         self.digest = self.digest + session_digest(session_id, session) & DIGEST_MASK
 
     def close_session(self, session_id: int) -> None:
-        """A session is gone; closing one twice is harmless."""
+        """Remove a session. Closing one twice is harmless."""
         session = self.sessions.pop(session_id, None)
         if session is not None:
             self.digest = self.digest - session_digest(session_id, session) & DIGEST_MASK
 
     def settle(self) -> None:
-        """In the middle of a segment: all records are to be up to date."""
+        """Write the deferred Stat updates, so that all records are current in the middle of a segment."""
         if self.late_counts.owed:
             self.late_counts.settle(self.records, self.touched)
 
     def seal(self, sum_up: SumUp = sum_up) -> None:
-        """A segment has been applied: bring the digest up to date and note what a checkpoint has to write."""
+        """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""
         touched = self.touched
         counted, difference = self.late_counts.end(self.records, touched)
         if not touched and not counted:
@@ -341,7 +343,7 @@ class Tree:
         self._dirty.update(zip(paths, map(self.records.get, paths), strict=True))
 
     def discard_znodes(self) -> None:
-        """Let go of the znodes of a tree that is about to be replaced. Its ACLs and members stay known."""
+        """Free the znodes of a tree that is about to be replaced. Its ACLs and membership stay available."""
         records = self.records
         self.records = {path: records[path] for path in (ROOT, CONFIG) if path in records}
         records.clear()
@@ -352,11 +354,11 @@ class Tree:
 
     @property
     def dirty_count(self) -> int:
-        """Znodes changed since the last capture began."""
+        """The number of znodes changed since the last capture began."""
         return len(self._dirty)
 
     def begin_capture(self) -> Capture:
-        """The exact content, as of now, of every znode changed since the last capture; one at a time."""
+        """Capture the current records of all znodes changed since the last capture. Only one may be active."""
         assert self._capture is None, "a capture is under way already"
         assert not self.touched, "a capture begins between segments"
         self._capture = Capture(
@@ -372,11 +374,11 @@ class Tree:
         return self._capture
 
     def end_capture(self) -> None:
-        """Stop the capture: what it held is on disk."""
+        """End a capture whose records are now on disk."""
         self._capture = None
 
     def abandon_capture(self) -> None:
-        """What was captured did not reach the disk; the next capture has it too."""
+        """End a capture that did not reach the disk. The next capture will include its znodes."""
         assert self._capture is not None, "there is no capture to abandon"
         self._note_dirty(self._capture.paths)
         self._capture = None
@@ -390,7 +392,7 @@ class Tree:
         self._index_owner(path, record)
 
     def _index_owner(self, path: bytes, record: bytes) -> None:
-        """Note what is special about a znode: its owner, its ACL, its being a container or TTL znode."""
+        """Index a znode's owner and extras."""
         end = records_.image_end(record)
         owner = _OWNER.unpack_from(record, end - OWNER_FROM_END)[0]
         if owner:
@@ -399,7 +401,7 @@ class Tree:
             self.reindex_extras(path, record)
 
     def reindex_extras(self, path: bytes, record: bytes) -> None:
-        """Note an existing znode's ACL anew."""
+        """Update the indexes from an existing znode's extras."""
         extras = records_.extras_of(record)
         if extras is None:
             if self.special.pop(path, None) is not None:
@@ -415,7 +417,9 @@ class Tree:
 
 
 def _is_mostly_gaps(paths: dict[bytes, None]) -> bool:
-    """Whether many more were there once: a dict keeps a gap for each until it has to grow, and iterating passes every
-    gap, which takes milliseconds for the few that are left of a million. Looked at each time half are gone."""
+    """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
+
+    A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
+    """
     count = len(paths)
     return not count & (count - 1) and paths.__sizeof__() > _GAPPY_BYTES * (count + _FEW)

@@ -1,16 +1,15 @@
-"""Txns: what the log holds, what learners are sent, and what alone changes the tree.
+"""Txns: the entries of the log, which are replicated to learners and are the only way to change the tree.
 
-A txn states an outcome that has been checked already: applying it cannot fail. Its zxid is not in it;
-txns stand in a segment in order, and the segment names the first zxid. Every txn opens with the same
-four fields:
+A txn describes an outcome that has already been validated, so applying it cannot fail. It does not contain its zxid,
+which follows from its position in a segment. Every txn starts with the same four fields:
 
-    kind        one of the constants below; in the log for ever, so numbers are never reused
-    session_id  the session that asked; 0 where the server itself did
-    cxid        the client's number of the request, for readers of the log
-    time_ms     the leader's clock, milliseconds since 1970-01-01 UTC
+    kind        one of the constants below; they are stored in logs, so numbers are never reused
+    session_id  the requesting session, or 0 for the server's own txns
+    cxid        the client's request number, for readers of the log
+    time_ms     the leader's clock, in milliseconds since 1970-01-01 UTC
 
-They are NamedTuples because a txn is made and read some ten thousand times a second: msgpack writes
-them as arrays without a conversion, and the hot path unpacks them in one instruction.
+Txns are NamedTuples for speed: msgpack writes them as arrays without conversion, and the hot path unpacks them in one
+instruction.
 """
 
 from __future__ import annotations
@@ -29,14 +28,16 @@ MULTI: Final = 7
 ERROR: Final = 8
 RECONFIG: Final = 9
 CREATE_OVERFLOWING: Final = 10
-"""A create after which its parent's counter of sequential names has another sign: it goes on from 2147483647 at
--2147483648, and from -1 at 0. `wire.versions` says when there may be such."""
+"""A create that changes the sign of its parent's sequence counter: from 2147483647 to -2147483648, or from -1 to 0.
+
+`wire.versions` defines when this kind may be written.
+"""
 
 AclEntries: TypeAlias = "tuple[tuple[int, str, str], ...]"
 
 
 class CreateSessionTxn(NamedTuple):
-    """A new session, with the timeout agreed on and the 16 bytes that let its client come back."""
+    """Opens a session, with its negotiated timeout and the 16-byte password that its client reconnects with."""
 
     kind: int
     session_id: int
@@ -47,7 +48,7 @@ class CreateSessionTxn(NamedTuple):
 
 
 class CloseSessionTxn(NamedTuple):
-    """The end of a session, asked for or by expiry, and of its ephemeral znodes: `paths`, in this order."""
+    """Closes or expires a session, and deletes its ephemeral znodes in the order of `paths`."""
 
     kind: int
     session_id: int
@@ -57,7 +58,7 @@ class CloseSessionTxn(NamedTuple):
 
 
 class CreateTxn(NamedTuple):
-    """A new znode under its final name. `acl` is None for the open one; `owner` is the stored ephemeral owner.
+    """Creates a znode under its final name. `acl` is None for the open ACL, and `owner` is the stored owner.
 
     Its kind is CREATE or CREATE_OVERFLOWING.
     """
@@ -73,11 +74,11 @@ class CreateTxn(NamedTuple):
 
 
 CreateFields: TypeAlias = "tuple[int, int, int, int, bytes, bytes | None, AclEntries | None, int]"
-"""A CreateTxn, or the bare tuple of its fields: see `SetDataFields`."""
+"""A CreateTxn, or a plain tuple of its fields. See `SetDataFields`."""
 
 
 class DeleteTxn(NamedTuple):
-    """The end of a znode without children."""
+    """Deletes a childless znode."""
 
     kind: int
     session_id: int
@@ -87,7 +88,7 @@ class DeleteTxn(NamedTuple):
 
 
 class SetDataTxn(NamedTuple):
-    """New data; `version` is what the znode has afterwards."""
+    """Sets a znode's data. `version` is the resulting version."""
 
     kind: int
     session_id: int
@@ -99,11 +100,11 @@ class SetDataTxn(NamedTuple):
 
 
 SetDataFields: TypeAlias = "tuple[int, int, int, int, bytes, bytes | None, int]"
-"""A SetDataTxn, or the bare tuple of its fields, which the write path's inner loop makes at a quarter of the cost."""
+"""A SetDataTxn, or a plain tuple of its fields, which is much cheaper for the write path to create."""
 
 
 class SetAclTxn(NamedTuple):
-    """A new ACL; `aversion` is what the znode has afterwards."""
+    """Sets a znode's ACL. `aversion` is the resulting ACL version."""
 
     kind: int
     session_id: int
@@ -115,7 +116,7 @@ class SetAclTxn(NamedTuple):
 
 
 class MultiTxn(NamedTuple):
-    """Several changes with one zxid and one time, in order. A multi's checks leave nothing here."""
+    """Several changes that share one zxid and time, in order. A multi's check operations are not logged."""
 
     kind: int
     session_id: int
@@ -125,7 +126,7 @@ class MultiTxn(NamedTuple):
 
 
 class ErrorTxn(NamedTuple):
-    """A write that was refused with `code`: it changes nothing but takes a zxid, which its answer carries."""
+    """A write that failed with `code`. It changes nothing, but consumes a zxid, which its reply carries."""
 
     kind: int
     session_id: int
@@ -135,9 +136,9 @@ class ErrorTxn(NamedTuple):
 
 
 class ReconfigTxn(NamedTuple):
-    """New members of the ensemble: the data of /zookeeper/config, whose version is this txn's zxid.
+    """Changes the membership. `data` goes to /zookeeper/config, and its version is this txn's zxid.
 
-    It stands alone in its segment, because whatever comes after it needs the new members' quorum, too.
+    It has a segment to itself, because every later txn also needs a quorum of the new members.
     """
 
     kind: int
@@ -165,12 +166,12 @@ RECORDS: Final[dict[int, type[Txn]]] = {
 
 
 def parts_of(txn: Txn) -> tuple[Txn, ...]:
-    """The changes of a multi, in order; any other txn is its own only part."""
+    """Return the changes of a multi in order, or any other txn on its own."""
     return txn.changes if isinstance(txn, MultiTxn) else (txn,)
 
 
 def paths_of(txn: Txn) -> tuple[bytes, ...]:
-    """The znodes that a txn creates, changes or deletes, in order and without their parents."""
+    """Return the paths that a txn creates, changes or deletes, in order and without their parents."""
     if isinstance(txn, MultiTxn):
         return tuple(part.path for part in txn.changes)
     if isinstance(txn, CloseSessionTxn):

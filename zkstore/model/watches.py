@@ -1,12 +1,12 @@
-"""Watches: which client watches which path, and which clients a change concerns.
+"""Watches: which clients watch which paths, and which of them to notify of a change.
 
-Two tables, as in ZooKeeper. Reads of data and `exists` register in the *data* table, reads of children in the *child*
-table, a persistent watch in both, a recursive one in the data table, where it stands for all descendants as well.
-A standard watch fires once and is forgotten in the same moment.
+As in ZooKeeper, there are two tables. getData and exists register in the *data* table, and getChildren in the *child*
+table. A persistent watch is in both. A recursive watch is in the data table, and also covers all descendants. A
+standard watch is removed when it fires.
 
-A watcher is any hashable object (the server uses its connections); this module only hands it back. The common cases
-decide the layout: nobody watches, which must cost one or two look-ups per change, and a hundred thousand paths with
-one standard watch each, which is why a path's only watcher stands in the table itself, without a container.
+A watcher is any hashable object; the server uses its connections. The layout is optimised for two common cases. A
+change that nobody watches costs one or two lookups. And because many paths have exactly one watcher, the table stores a
+sole watcher directly, without a container.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ W = TypeVar("W", bound=Hashable)
 
 
 class EventType(IntEnum):
-    """What happened, as numbered in a WatcherEvent. Servers send the first four, the others a client tells itself.
+    """The type of a WatcherEvent. Servers send the first four, and clients generate the others locally.
 
     is_gone = (await watch.receive()).type is EventType.NODE_DELETED
     """
@@ -38,7 +38,7 @@ class EventType(IntEnum):
 
 
 class WatchKind(IntEnum):
-    """Which watches a checkWatches or removeWatches means (there: `type`).
+    """The watches that a checkWatches or removeWatches request refers to, in its `type` field.
 
     await client.remove_watches("/jobs", WatchKind.CHILDREN)
     """
@@ -51,7 +51,7 @@ class WatchKind(IntEnum):
 
 
 class Notification(NamedTuple, Generic[W]):
-    """One event and its watchers, each once. A path's own watchers come first, in the order they registered."""
+    """An event and its distinct watchers. Those of the path itself come first, in order of registration."""
 
     event_type: EventType
     path: bytes
@@ -68,7 +68,7 @@ _WATCH_BYTES: Final = 180  # a short path, and its entry in the table by path
 _RECURSIVE_BYTES: Final = 320
 
 WATCH_BYTES: Final = 240
-"""About how much memory one watch takes beside its path."""
+"""The approximate memory of one watch, not counting its path."""
 
 # kind -> modes in the data table, modes in the child table
 _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
@@ -81,27 +81,27 @@ _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
 
 
 class _Crowd(dict[W, None]):
-    """Several watchers of one path, in order. A class of its own, so that no watcher can be taken for it."""
+    """Several watchers of one path, in order. The subclass distinguishes it from a sole watcher."""
 
     __slots__ = ()
 
 
 class _Table(Generic[W]):
-    """One table, by path and by watcher. Both views name the same pairs; the modes stand in the second."""
+    """One watch table, indexed by path (`at`) and by watcher (`of`). Only the second index holds the modes."""
 
     __slots__ = ("at", "more_bytes", "of", "recursive_at")
 
     def __init__(self) -> None:
         self.at: dict[bytes, W | _Crowd[W]] = {}
-        # A watcher stays here without paths once its last watch has fired: it still counts as watching.
+        # A watcher keeps its entry after its last watch has fired, and still counts as watching.
         self.of: dict[W, dict[bytes, int]] = {}
-        # An index of the recursive ones, so that a change looks at its ancestors only if there are any.
+        # The recursive watches, so that a change checks its ancestors only if there are any.
         self.recursive_at: dict[bytes, dict[W, None]] = {}
-        # What each watcher's long paths and recursive watches take. The usual watch need not be added up.
+        # Each watcher's extra memory for long paths and recursive watches. Ordinary watches have a fixed cost.
         self.more_bytes: Counter[W] = Counter()
 
     def add(self, path: bytes, watcher: W, mode: int) -> None:
-        """`mode` is a single one; those in which `watcher` watches `path` already stay."""
+        """Add a watch in a single `mode`, keeping the watcher's other modes on that path."""
         held = self.of.get(watcher)
         if held is None:
             held = self.of[watcher] = {}
@@ -124,20 +124,20 @@ class _Table(Generic[W]):
             self.at[path] = _Crowd({there: None, watcher: None})
 
     def watchers(self, path: bytes) -> list[W]:
-        """The watchers that registered at exactly `path`, in any mode."""
+        """Return the watchers registered at exactly `path`, in any mode."""
         if path not in self.at:
             return []
         there = self.at[path]
         return list(there) if isinstance(there, _Crowd) else [there]
 
     def fire(self, path: bytes) -> list[W]:
-        """The same, and forget their standard watches."""
+        """Return the watchers registered at exactly `path`, and remove their standard watches."""
         if path not in self.at:
             return []
         fired = self.watchers(path)
         left: _Crowd[W] = _Crowd()
         is_long = len(path) > _SHORT_PATH_BYTES
-        for watcher in fired:  # thousands, where all wait for one znode
+        for watcher in fired:  # There may be thousands on one znode.
             held = self.of[watcher]
             modes = held[path]
             if modes == _STANDARD:
@@ -158,7 +158,7 @@ class _Table(Generic[W]):
         return 0 if held is None else held.get(path, 0)
 
     def clear(self, path: bytes, watcher: W, modes: int) -> bool:
-        """Forget `watcher`'s watches at `path` in these modes. True if there was one."""
+        """Remove the watcher's watches at `path` in these modes. Return whether there were any."""
         before = self.modes(path, watcher)
         if not before & modes:
             return False
@@ -175,7 +175,7 @@ class _Table(Generic[W]):
         return True
 
     def drop(self, watcher: W) -> None:
-        """Forget all of `watcher`, also that it ever watched; nothing if it never did."""
+        """Remove a watcher and all of its watches. An unknown watcher is ignored."""
         self.more_bytes.pop(watcher, None)
         for path, modes in self.of.pop(watcher, {}).items():
             self._leave(path, watcher)
@@ -183,12 +183,12 @@ class _Table(Generic[W]):
                 self._leave_recursive(path, watcher)
 
     def weight_bytes(self, watcher: W) -> int:
-        """The table by watcher is measured, because it keeps its size when its watches have fired."""
+        """Estimate a watcher's memory. Its dict is measured, because it does not shrink when watches fire."""
         held = self.of.get(watcher)
         return 0 if held is None else held.__sizeof__() + _WATCH_BYTES * len(held) + self.more_bytes.get(watcher, 0)
 
     def pairs(self) -> int:
-        """How many (path, watcher) pairs there are; a pair in several modes counts once."""
+        """Return the number of (path, watcher) pairs. A pair in several modes counts once."""
         return sum(map(len, self.of.values()))
 
     def _leave(self, path: bytes, watcher: W) -> None:
@@ -206,11 +206,11 @@ class _Table(Generic[W]):
 
 
 class Watches(Generic[W]):
-    """All watches of one server's connections. Registering twice is registering once; modes coexist on a path.
+    """All watches on one server, like ZooKeeper's WatchManager. Adding is idempotent, and modes coexist on a path.
 
     Attributes:
-        watched, children_watched, watched_below: the paths with a watch on their data, on their children, and on all
-            below them. Inner loops look here before they call `changed` or `created`.
+        watched, children_watched, watched_below: The paths with data, child and recursive watches. Inner loops
+            check these before they call `changed` or `created`.
     """
 
     __slots__ = ("_child", "_data", "children_watched", "watched", "watched_below")
@@ -218,7 +218,7 @@ class Watches(Generic[W]):
     def __init__(self) -> None:
         self._data: _Table[W] = _Table()
         self._child: _Table[W] = _Table()
-        # The tables' own dicts, one attribute away: every change asks them whether anybody watches at all.
+        # Direct references to the tables' dicts, because every change checks them.
         self.watched = self._data.at
         self.children_watched = self._child.at
         self.watched_below = self._data.recursive_at
@@ -226,31 +226,31 @@ class Watches(Generic[W]):
     # --- registering ------------------------------------------------------------------------------
 
     def watch_data(self, path: bytes, watcher: W) -> None:
-        """Tell `watcher` once when the znode is created, deleted or gets data. The znode need not exist."""
+        """Notify `watcher` once when the znode is created, deleted or set. The znode need not exist."""
         self._data.add(path, watcher, _STANDARD)
 
     def watch_children(self, path: bytes, watcher: W) -> None:
-        """Tell `watcher` once when a child of the znode comes or goes, or the znode itself is deleted."""
+        """Notify `watcher` once when a child is created or deleted, or the znode itself is deleted."""
         self._child.add(path, watcher, _STANDARD)
 
     def add_persistent(self, path: bytes, watcher: W, recursive: bool) -> None:
-        """Tell `watcher` every time: of all events of `path`, or of those of data at it and below if `recursive`."""
+        """Notify `watcher` of every event at `path` or, if `recursive`, of every data event at and below it."""
         if recursive:
             self._data.add(path, watcher, _RECURSIVE)
         else:
             self._data.add(path, watcher, _PERSISTENT)
             self._child.add(path, watcher, _PERSISTENT)
 
-    # --- changes: whom to tell, in order ----------------------------------------------------------
+    # --- triggering -------------------------------------------------------------------------------
 
     def created(self, path: bytes, parent: bytes) -> list[Notification[W]]:
-        """The events of a create; standard watches among them are consumed."""
+        """Return the notifications for a create, and remove the standard watches that fire."""
         if path not in self.watched and parent not in self.children_watched and not self.watched_below:
             return []
         return [*self._data_events(EventType.NODE_CREATED, path), *self._children_events(parent)]
 
     def deleted(self, path: bytes, parent: bytes) -> list[Notification[W]]:
-        """The events of a delete, from whatever cause. A watcher of both data and children gets one event."""
+        """Return the notifications for a delete. A watcher of both data and children gets one event."""
         nobody_is_near = (
             path not in self.watched and path not in self.children_watched and parent not in self.children_watched
         )
@@ -264,7 +264,7 @@ class Watches(Generic[W]):
         return events + self._children_events(parent)
 
     def changed(self, path: bytes) -> list[Notification[W]]:
-        """The event of new data."""
+        """Return the notifications for a setData."""
         if path not in self.watched and not self.watched_below:
             return []
         return self._data_events(EventType.NODE_DATA_CHANGED, path)
@@ -279,74 +279,74 @@ class Watches(Generic[W]):
         return [Notification(event_type, path, watchers)] if watchers else []
 
     def _children_events(self, parent: bytes) -> list[Notification[W]]:
-        # Recursive watches are not in this table: they never hear of changed children.
+        # Recursive watches are not in this table, so they never get NODE_CHILDREN_CHANGED.
         watchers = self._child.fire(parent)
         return [Notification(EventType.NODE_CHILDREN_CHANGED, parent, watchers)] if watchers else []
 
     # --- removing ---------------------------------------------------------------------------------
 
     def drop(self, watcher: W) -> None:
-        """Forget everything about `watcher`, in time proportional to its own watches."""
+        """Remove a watcher, in time proportional to its number of watches."""
         self._data.drop(watcher)
         self._child.drop(watcher)
 
     def has(self, path: bytes, watcher: W, kind: int) -> bool:
-        """Whether `watcher` has a watch of that `WatchKind` at exactly `path`; MarshallingError for another kind."""
+        """Return whether `watcher` has a watch of this `WatchKind` at `path`. An unknown kind is a MarshallingError."""
         data_modes, child_modes = _modes_of_kind(path, kind)
         return bool(self._data.modes(path, watcher) & data_modes or self._child.modes(path, watcher) & child_modes)
 
     def remove(self, path: bytes, watcher: W, kind: int) -> bool:
-        """Forget `watcher`'s watches of that `WatchKind` at exactly `path`. False if none; errors as `has`."""
+        """Remove the watches that `has` would find, and return whether there were any."""
         data_modes, child_modes = _modes_of_kind(path, kind)
         in_data = self._data.clear(path, watcher, data_modes)
         in_child = self._child.clear(path, watcher, child_modes)
         return in_data or in_child
 
     def watchers(self, path: bytes) -> list[W]:
-        """The watchers of exactly this path, of its data or its children."""
+        """Return the data and child watchers of exactly this path."""
         return list(dict.fromkeys([*self._data.watchers(path), *self._child.watchers(path)]))
 
     def one_shot_watchers(self, path: bytes, kind: WatchKind) -> list[W]:
-        """The watchers with a standard watch at exactly this path; `kind` is DATA or CHILDREN."""
+        """Return the watchers with a standard watch at exactly this path. `kind` is DATA or CHILDREN."""
         table = self._data if kind == WatchKind.DATA else self._child
         return [watcher for watcher in table.watchers(path) if table.of[watcher][path] & _STANDARD]
 
     def held(self, watcher: W) -> list[bytes]:
-        """The paths whose data or children this watcher watches."""
+        """Return the paths whose data or children this watcher watches."""
         return list({**self._data.of.get(watcher, {}), **self._child.of.get(watcher, {})})
 
     def weight_bytes(self, watcher: W) -> int:
-        """About how much memory this watcher's watches take."""
+        """Estimate the memory that this watcher's watches take."""
         return self._data.weight_bytes(watcher) + self._child.weight_bytes(watcher)
 
-    # --- figures for the four-letter words; all but `watch_count` speak of the data table only, as Apache's do ---
+    # --- stats for four-letter words: as in Apache, all but `watch_count` cover only the data table ---
 
     @property
     def connections_watching(self) -> int:
-        """Watchers that registered since they came, also if all their watches have fired."""
+        """The number of watchers that have ever registered, even if all their watches have fired."""
         return len(self._data.of)
 
     @property
     def paths_watched(self) -> int:
-        """Paths with at least one watch."""
+        """The number of paths with at least one watch."""
         return len(self._data.at)
 
     @property
     def total(self) -> int:
-        """Pairs of path and watcher."""
+        """The number of (path, watcher) pairs."""
         return self._data.pairs()
 
     @property
     def watch_count(self) -> int:
-        """Pairs of path and watcher, data table and child table together."""
+        """The number of (path, watcher) pairs in both tables."""
         return self._data.pairs() + self._child.pairs()
 
     def by_watcher(self) -> Iterator[tuple[W, list[bytes]]]:
-        """Each watcher with its paths; there may be a million, so each is looked at when its turn comes."""
+        """Yield each watcher with its paths. The lists are built lazily, because they may be huge."""
         return ((watcher, list(held)) for watcher, held in list(self._data.of.items()))
 
     def by_path(self) -> Iterator[tuple[bytes, list[W]]]:
-        """Each path with its watchers, likewise."""
+        """Yield each path with its watchers, also lazily."""
         watched = ((path, self._data.watchers(path)) for path in list(self._data.at))
         return ((path, watchers) for path, watchers in watched if watchers)
 

@@ -1,8 +1,7 @@
-"""Bytes to records and back; pure.
+"""Encoding and decoding: jute for the client protocol, and msgpack for segments and messages between servers.
 
-Belongs here: jute and the records of the client protocol, msgpack for txns, segments and what servers say to each
-other. Does not belong here: sockets, and any decision about what a record means.
+The package is pure. It has no sockets, and does not interpret the records.
 
-Read in this order: `jute`, `opcodes`, `records` and `responses`, `multi`; then `segment`, the unit of log, replication
-and catch-up; `messages` between servers, with `message_codec`.
+For the client protocol, read `jute`, `opcodes`, `records`, `responses` and `multi`. `segment` is the unit of logging
+and replication. `messages` and `message_codec` define the protocol between servers.
 """

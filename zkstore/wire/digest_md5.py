@@ -1,4 +1,4 @@
-"""SASL DIGEST-MD5 (RFC 2831), as far as both sides have it in common, and the client's answer to a challenge."""
+"""SASL DIGEST-MD5 (RFC 2831): the parts that client and server share, and the client's response to a challenge."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from zkstore.errors import AuthFailedError
 
 REALM: Final = "zk-sasl-md5"
-"""Realm and server name, the same for all servers, so that clients need not know which one they talk to."""
+"""The realm and server name. All servers use the same one, so clients need not know which server they reach."""
 
 DIGEST_URI: Final = f"zookeeper/{REALM}"
 
@@ -19,7 +19,7 @@ _BLANKS: Final = re.compile(rb"[\s,]*")
 
 
 def directives(token: bytes) -> dict[bytes, bytes]:
-    """What a token says, by name. Raises AuthFailedError."""
+    """Parse a token into its directives by name. Raises AuthFailedError."""
     fields: dict[bytes, bytes] = {}
     at = 0
     while match := _DIRECTIVE.match(token, at):
@@ -35,8 +35,7 @@ def directives(token: bytes) -> dict[bytes, bytes]:
 
 
 def secrets_of(user: str, realm: str, password: str) -> list[bytes]:
-    """The hashed user, realm and password: as the RFC says, which means Latin-1 where that does, and as some clients
-    take it, which is UTF-8 always."""
+    """Return the hashes of user, realm and password: the RFC's Latin-1 form, then the UTF-8 form of some clients."""
     parts = (user, realm, password)
     forms = (b":".join(map(_latin_if_it_can_be, parts)), ":".join(parts).encode())
     return [_md5(form) for form in dict.fromkeys(forms)]
@@ -50,7 +49,7 @@ def _latin_if_it_can_be(text: str) -> bytes:
 
 
 def respond(user: str, password: str, challenge: bytes, digest_uri: str, nonce: str) -> tuple[bytes, bytes]:
-    """The client's side: what proves `user` to a server that sent this challenge, and what proves that server then.
+    """Return the client's response to a challenge, and the proof that it expects back from the server.
 
     Raises AuthFailedError.
     """
@@ -78,7 +77,7 @@ def _escaped(value: bytes) -> bytes:
 
 
 def proof_of(secret: bytes, purpose: bytes, fields: Mapping[bytes, bytes]) -> bytes:
-    """The proof that one side knows the secret; the server's has no `purpose` but the colon."""
+    """Compute the proof that one side knows the secret. The server's `purpose` is just a colon."""
     start = [secret, fields[b"nonce"], fields[b"cnonce"]]
     if b"authzid" in fields:
         start.append(fields[b"authzid"])

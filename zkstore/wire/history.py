@@ -1,18 +1,18 @@
-"""History over the client protocol: one request that only clients of zkstore send, to servers that are told to answer.
+"""The history request, a zkstore extension of the client protocol that a server must be configured to serve.
 
-Its number is far from all that ZooKeeper uses. The request is a jute record like the others; an answer's body is
-msgpack, also after an error, where it is a text for people. To a server that does not offer it, it is an unknown
-opcode, and answered by UNIMPLEMENTED. `past.asker` decides what a client is shown.
+Its opcode is far from all of ZooKeeper's. The request is a jute record. The response body is msgpack, and after an
+error it holds a readable message. A server without this feature replies UNIMPLEMENTED. `past.asker` decides what a
+client may see.
 
-    FACTS       what can be seen: a dictionary, see `server.history.reader`
-    RESOLVE     `text`, a zxid or a time, to a zxid
-    GET         the image of the znode `path` as of `zxid`: the body of a getData answer
-    CHILDREN    [image, [name, ...], whether more follow]: of `path` as of `zxid`, after the name `after`
-    SLICE       znodes as of `zxid` in the order of paths, after the path `after`: a dictionary. Refused, wherever it
-                begins, where the asker may not have the whole tree
-    SEGMENTS    [[segment, ...], whether that was all]: byte for byte, after `zxid`; for the user super only
-    EVENTS      [[[zxid, time in ms, event type, path], ...], zxid up to which it looked, zxid at which all ends]: what
-                a persistent recursive watch of `path` would have told after `zxid`
+    FACTS       a dictionary that describes the available history; see `server.history.reader`
+    RESOLVE     converts `text`, a zxid or a time, to a zxid
+    GET         the znode `path` at `zxid`, as the body of a getData reply
+    CHILDREN    [record image, [name, ...], whether more follow], for `path` at `zxid`, after the name `after`
+    SLICE       a dictionary of znodes at `zxid` in path order, after the path `after`; always refused unless the
+                requester may read the whole tree
+    SEGMENTS    [[segment, ...], whether that is all]: the raw segments after `zxid`; only for the super user
+    EVENTS      [[[zxid, time in ms, event type, path], ...], last zxid searched, last zxid available]: the events
+                that a persistent recursive watch on `path` would have delivered after `zxid`
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ HISTORY: Final = 0x7A6B7374
 """The opcode: "zkst"."""
 
 NEWEST: Final = -1
-"""As `zxid`: as of now."""
+"""The `zxid` that means the current state."""
 
 _FIXED: Final = Struct(">iq")
 
 
 class Kind(IntEnum):
-    """What is asked for."""
+    """The kind of history query."""
 
     FACTS = 1
     RESOLVE = 2
@@ -46,7 +46,7 @@ class Kind(IntEnum):
 
 
 class HistoryRequest(NamedTuple):
-    """The one record; what a kind does not need is empty. `after` None is from the beginning."""
+    """The request for all kinds. Unused fields are empty, and `after` is None to start from the beginning."""
 
     kind: int
     zxid: int = NEWEST

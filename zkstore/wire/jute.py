@@ -1,7 +1,7 @@
-"""Jute, the encoding of the client protocol: big-endian integers, and lengths in front of everything else.
+"""Jute, the encoding of the client protocol: big-endian integers, and length prefixes for everything else.
 
-A `Reader` trusts no byte: a field that is short, or points outside of its record, is a `TruncatedRecordError`, and
-nothing is allocated because a count on the wire says so. The functions at the end make the bytes; records join them.
+A `Reader` treats its input as untrusted. A field that overruns its record raises `TruncatedRecordError`, and no memory
+is allocated on the strength of a count alone. The functions at the end encode single fields.
 
     int, long    4 and 8 bytes            buffer, ustring   int length (-1 = null), bytes
     boolean      1 byte, 0 or not         vector            int count (-1 = null), elements
@@ -28,7 +28,7 @@ _SMALLEST_ELEMENT_BYTES: Final = 4
 
 
 class WireAcl(NamedTuple):
-    """An ACL as a client sent it: not yet checked, and either string may be null (kazoo sends "" so)."""
+    """An ACL entry as a client sent it, not yet validated. Either string may be null, which is how kazoo sends ""."""
 
     perms: int
     scheme: str | None
@@ -45,7 +45,7 @@ _OPEN_ACL_BYTES: Final = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyon
 class Reader:
     """Reads fields in order from `data[offset:end]`. `offset` is the next byte to be read.
 
-    Every method raises `TruncatedRecordError` when the field does not fit into what is left.
+    Every method raises `TruncatedRecordError` if the field does not fit into the remaining bytes.
     """
 
     __slots__ = ("data", "end", "offset")
@@ -61,26 +61,26 @@ class Reader:
         return self.end - self.offset
 
     def int32(self) -> int:
-        """A signed 32-bit number."""
+        """Read a signed 32-bit integer."""
         value: int = unpack_int32(self.data, self._advance(4))[0]
         return value
 
     def int64(self) -> int:
-        """A signed 64-bit number."""
+        """Read a signed 64-bit integer."""
         value: int = INT64.unpack_from(self.data, self._advance(8))[0]
         return value
 
     def boolean(self) -> bool:
-        """One byte; anything but 0 is true."""
+        """Read one byte. Any value but 0 is true."""
         return self.data[self._advance(1)] != 0
 
     def fixed(self, size: int) -> bytes:
-        """The next `size` bytes as they stand."""
+        """Read `size` raw bytes."""
         start = self._advance(size)
         return self.data[start : start + size]
 
     def buffer(self) -> bytes | None:
-        """Bytes after their length; None for null, which differs from empty."""
+        """Read length-prefixed bytes. Return None for null, which differs from empty."""
         start = self.offset + 4
         if start > self.end:
             self._advance(4)
@@ -96,12 +96,12 @@ class Reader:
         return self.data[start:stop]
 
     def string(self) -> str | None:
-        """A string after its length; bytes that are not UTF-8 become U+FFFD, as in the Java server."""
+        """Read a length-prefixed string. Invalid UTF-8 becomes U+FFFD, as in the Java server."""
         raw = self.buffer()
         return None if raw is None else raw.decode("utf-8", "replace")
 
     def vector(self, element: Callable[[Reader], T]) -> tuple[T, ...] | None:
-        """A count and as many elements, each read by `element`; None for null. Counts below -1 read as empty."""
+        """Read a vector, calling `element` for each item. Return None for null. A count below -1 reads as empty."""
         count = self.int32()
         if count == -1:
             return None
@@ -110,7 +110,7 @@ class Reader:
         return tuple([element(self) for _ in range(count)])
 
     def acl(self) -> AclList:
-        """A vector of ACLs; the open one, which nearly all are, without taking it apart."""
+        """Read a vector of ACL entries. The common open ACL is recognised without decoding it."""
         start = self.offset
         stop = start + len(_OPEN_ACL_BYTES)
         if stop <= self.end and self.data[start:stop] == _OPEN_ACL_BYTES:
@@ -119,7 +119,7 @@ class Reader:
         return self.vector(lambda reader: WireAcl(reader.int32(), reader.string(), reader.string()))
 
     def _advance(self, size: int) -> int:
-        """Step over `size` bytes; return where they begin."""
+        """Skip `size` bytes, and return their start offset."""
         start = self.offset
         if size < 0 or start + size > self.end:
             raise TruncatedRecordError(f"a field of {size} bytes does not fit into the {self.remaining} that are left")
@@ -128,32 +128,32 @@ class Reader:
 
 
 def int32(value: int) -> bytes:
-    """A signed 32-bit number."""
+    """Encode a signed 32-bit integer."""
     return pack_int32(value)
 
 
 def int64(value: int) -> bytes:
-    """A signed 64-bit number."""
+    """Encode a signed 64-bit integer."""
     return INT64.pack(value)
 
 
 def boolean(value: bool) -> bytes:
-    """One byte, 0 or 1."""
+    """Encode a boolean as one byte."""
     return b"\x01" if value else b"\x00"
 
 
 def buffer(value: bytes | None) -> bytes:
-    """Bytes after their length. A frame is encoded alike: `buffer(payload)`."""
+    """Encode bytes with a length prefix. A frame has the same format: `buffer(payload)`."""
     return NULL if value is None else pack_int32(len(value)) + value
 
 
 def string(value: str | None) -> bytes:
-    """UTF-8 after its length in bytes."""
+    """Encode a string as UTF-8 with a length prefix."""
     return NULL if value is None else buffer(value.encode("utf-8", "replace"))
 
 
 def vector(items: Iterable[bytes] | None) -> bytes:
-    """A count and the elements, which come encoded."""
+    """Encode a vector of already encoded elements."""
     if items is None:
         return NULL
     encoded = list(items)
@@ -161,12 +161,12 @@ def vector(items: Iterable[bytes] | None) -> bytes:
 
 
 def buffers(items: Iterable[bytes | None] | None) -> bytes:
-    """A vector of strings or buffers, given raw."""
+    """Encode a vector of raw strings or buffers."""
     return NULL if items is None else vector([buffer(item) for item in items])
 
 
 def acl(entries: Iterable[tuple[int, str | None, str | None]] | None) -> bytes:
-    """A vector of ACLs: permissions, scheme, id."""
+    """Encode a vector of ACL entries: permissions, scheme and id."""
     if entries is None:
         return NULL
     return vector([int32(perms) + string(scheme) + string(identity) for perms, scheme, identity in entries])

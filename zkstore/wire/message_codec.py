@@ -1,6 +1,6 @@
-"""What servers say to each other (`messages`), to bytes and back.
+"""Encodes and decodes the `messages` between servers.
 
-What comes from another server is checked here, each field by its type and its bounds, so that nobody has to later.
+Decoding validates the type and bounds of every field, so later code does not have to.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _Check: TypeAlias = Callable[[Any], bool]
 
 
 def _integer(least: int, most: int) -> _Check:
-    """An integer in these bounds, both included. `type` and not `isinstance`: True is no number here."""
+    """Return a check for an integer in these inclusive bounds. It uses `type`, because `isinstance` accepts True."""
     return lambda value: type(value) is int and least <= value <= most
 
 
@@ -63,10 +63,10 @@ def _is_ensemble_id(value: Any) -> bool:
 
 
 def _rows(*checks: _Check) -> _Check:
-    """A list of rows with one column for each check."""
+    """Return a check for a list of rows that have one column per given check."""
 
     def check(value: Any) -> bool:
-        """Whether a value is such a list."""
+        """Return whether the value is such a list."""
         return (
             type(value) is tuple
             and len(value) <= limits.PEER_LIST_MAX
@@ -86,12 +86,11 @@ def _list(fits: _Check) -> _Check:
 
 
 def _are_identities(value: tuple[Any, ...]) -> bool:
-    """Those of a client come with every write that is forwarded, so what was right is remembered; bounded in number and
-    size, for nobody may fill the memory with them."""
+    """Validate a client's identities. They come with every forwarded write, so valid ones go into a bounded cache."""
     try:
         if value in _right_identities:
             return True
-    except TypeError:  # It holds a map, which has no hash.
+    except TypeError:  # The value contains a map, which is unhashable.
         return False
     if not _IDENTITIES(value):
         return False
@@ -103,7 +102,7 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
 
 
 def _are_claims(value: Any) -> bool:
-    """Rows of (index of a txn, ticket, code, body), in one piece: one comes back for every write that was forwarded."""
+    """Validate rows of (txn index, ticket, code, body). The checks are inlined, as each forwarded write has a row."""
     if type(value) is not tuple or len(value) > limits.PEER_LIST_MAX:
         return False
     for row in value:
@@ -118,7 +117,7 @@ def _are_claims(value: Any) -> bool:
 
 
 def _are_forwards(value: Any) -> bool:
-    """Rows of the fields of a Forward: all checks in one piece, for one comes with every write.
+    """Validate rows with the fields of a Forward. The checks are inlined, because every write has a row.
 
     The caller has checked the message against PEER_MESSAGE_BYTES_MAX.
     """
@@ -189,21 +188,21 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.SYNC_REQUEST: (messages.SyncRequest, (_COUNT,)),
     messages.SYNCED: (messages.Synced, (_COUNT, _ZXID)),
 }
-"""Per kind: its class, and what each field after the kind must be."""
+"""For each kind of message, its class and the checks for the fields after `kind`."""
 
 _make_forward: Final = partial(tuple.__new__, Forward)
 
 
 def encode(message: Message) -> bytes:
-    """A message's bytes, without a length before them."""
+    """Encode a message, without a length prefix."""
     data: bytes = msgpack.packb(message)
     return data
 
 
 def decode(data: bytes) -> Message:
-    """The message in these bytes, every field of the right type and within its bounds.
+    """Decode a message, and validate the type and bounds of every field.
 
-    Raises PeerMessageError, naming what does not fit.
+    Raises a PeerMessageError that names what is invalid.
     """
     if len(data) > limits.PEER_MESSAGE_BYTES_MAX:
         raise PeerMessageError(f"a message has {len(data)} bytes; the limit is {limits.PEER_MESSAGE_BYTES_MAX}")
@@ -218,7 +217,7 @@ def decode(data: bytes) -> Message:
     record, checks = _RECORDS[fields[0]]
     if len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
-    if record is Forward and _are_forwards((fields,)):  # Otherwise the checks below name the wrong field.
+    if record is Forward and _are_forwards((fields,)):  # On failure, the loop below names the invalid field.
         return _make_forward(fields)
     for number, fits in enumerate(checks, 1):
         if not fits(fields[number]):

@@ -1,32 +1,32 @@
-"""What the servers of an ensemble say to each other: typed records that open with their kind.
+"""The messages between the servers of an ensemble. Each is a typed record whose first field is its kind.
 
-Two ways lead from server to server:
+Servers communicate in two ways:
 
-    gossip   `Vote` only. Best effort: may be lost, doubled or overtaken; the newest counts.
-    a link   between a learner, which dialled, and its leader. In order and without holes until it breaks, and
-             nothing of it is believed afterwards.
+    gossip   carries only `Vote`, best effort. Votes may be lost, duplicated or reordered, and the newest counts.
+    a link   connects a learner, which dials, to its leader. Messages arrive in order and without gaps until the
+             link breaks, and are ignored after that.
 
-The course of a link (learner on the left; in brackets what the Zab paper and ZooKeeper call it):
+A link proceeds as follows. The learner is on the left, and the names from the Zab paper and ZooKeeper are in brackets.
 
     Join            [CEPOCH, FOLLOWERINFO]   ->
                                              <-  NewEpoch    [NEWEPOCH, LEADERINFO]
     EpochAck        [ACK-E, ACKEPOCH]        ->
                                              <-  Truncate*, or SnapshotBegin SnapshotRows* SnapshotEnd, or neither
     Position  (after each Truncate and Snapshot) ->
-                                             <-  Propose*    [DIFF], within a window that Ack opens
+                                             <-  Propose*    [DIFF], within a window that Ack advances
     Ack*                                     ->
-                                             <-  NewLeader   [NEWLEADER], once the learner was sent all of the history
+                                             <-  NewLeader   [NEWLEADER], once the whole history has been sent
     NewLeaderAck                             ->
                                              <-  UpToDate    [UPTODATE]
-                                             <-  Enrol       (a learner without a vote: it has one now)
+                                             <-  Enrol       (only to a learner that could not vote until now)
     Ack*                                     ->
                                              <-  Propose*, Commit*
 
-Meanwhile, at any time: Ping and Pong, and what `replica` has to say, which `zab` carries without a look inside:
-Forward, Forwards, Revalidate, SyncRequest up, Revalidated, Synced down.
+Ping and Pong may be sent at any time. So may the messages of `replica`, which `zab` relays without interpreting them:
+Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
 """
 
-# Without `from __future__ import annotations`, which would have so many records compile theirs from text at each start.
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
 from typing import Final, NamedTuple, TypeAlias
 
@@ -35,32 +35,31 @@ from typing import Final, NamedTuple, TypeAlias
 (PROPOSE, NEW_LEADER, NEW_LEADER_ACK, UP_TO_DATE, ACK, COMMIT) = range(10, 16)
 (PING, PONG, HAND_OVER, REFUSAL) = range(16, 20)
 (FORWARD, REVALIDATE, REVALIDATED, SYNC_REQUEST, SYNCED, FORWARD_LOCAL, ENROL, FORWARDS) = range(20, 28)
-"""The kinds: the first field of every record. They never change their meaning; a new record gets a new number."""
+"""The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
 VERSION: Final = 6
-"""The version of these messages. `versions` says which ones a server speaks."""
+"""The protocol version of these messages. `versions` defines which versions a server speaks."""
 
 ENSEMBLE_ID_BYTES: Final = 16
-"""Random, so that no two ensembles share one."""
+"""An ensemble's id is random, so that no two ensembles share one."""
 
 LOOKING: Final = 0
 FOLLOWING: Final = 1
 LEADING: Final = 2
 OBSERVING: Final = 3
-"""What a server says of itself in a Vote."""
+"""The states that a server reports in a Vote."""
 
 FRESH: Final = 0
 LEARNING: Final = 1
 LOST: Final = 2
 ENROLLED: Final = 3
-"""What a server knows of its own past: that there is none; that it is being brought in step and has no vote yet; that
-what it had was damaged; that it has kept all that it ever promised and acknowledged. See `zab.enrolment`."""
+"""The enrolment states: no data, catching up without a vote, data lost, and data intact. See `zab.enrolment`."""
 
 
 class Vote(NamedTuple):
-    """Gossip of the election. `leader` is the candidate, or the leader that is established.
+    """An election notification. `leader` is the candidate, or the established leader.
 
-    `adopted_epoch` and `last_zxid` are the candidate's; of an established leader, its epoch and 0.
+    `adopted_epoch` and `last_zxid` are the candidate's. For an established leader, they are its epoch and 0.
     """
 
     kind: int
@@ -74,10 +73,10 @@ class Vote(NamedTuple):
 
 
 class Join(NamedTuple):
-    """A learner's first word. `ensemble_id` is b"" where none was agreed on yet; `enrolment` is one of the above.
+    """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is a state from above.
 
-    `version` is the highest that both the learner and its leader speak; `wish` the CRC-32 of the members that its
-    server lines name, 0 where those do not count.
+    `version` is the highest version that both sides speak. `wish` is the CRC-32 of the learner's locally configured
+    members, or 0 if its local configuration does not apply.
     """
 
     kind: int
@@ -91,7 +90,7 @@ class Join(NamedTuple):
 
 
 class NewEpoch(NamedTuple):
-    """The epoch that the leader wants to lead; to be promised on disk before it is answered."""
+    """The leader's proposed epoch. The learner must persist its promise before it replies."""
 
     kind: int
     epoch: int
@@ -99,7 +98,7 @@ class NewEpoch(NamedTuple):
 
 
 class EpochAck(NamedTuple):
-    """The promise is on disk. `adopted_epoch` is -1 if this epoch had been promised before, and then does not count."""
+    """Confirms a durable promise. `adopted_epoch` is -1 if the epoch was promised before, so the ack does not count."""
 
     kind: int
     epoch: int
@@ -109,14 +108,14 @@ class EpochAck(NamedTuple):
 
 
 class Truncate(NamedTuple):
-    """Remove every segment that ends after `zxid`; answered by Position."""
+    """Tells the learner to remove every segment that ends after `zxid`. The reply is Position."""
 
     kind: int
     zxid: int
 
 
 class Position(NamedTuple):
-    """Where the learner's log ends now; on disk."""
+    """Reports the end of the learner's log on disk."""
 
     kind: int
     last_zxid: int
@@ -124,7 +123,7 @@ class Position(NamedTuple):
 
 
 class SnapshotBegin(NamedTuple):
-    """A whole tree follows, as of `zxid`, the end of a segment with that CRC; it replaces what the learner had."""
+    """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`)."""
 
     kind: int
     zxid: int
@@ -133,24 +132,24 @@ class SnapshotBegin(NamedTuple):
 
 
 class SnapshotRows(NamedTuple):
-    """Some rows of the tree: (key, value) as the store that sends them hands them out."""
+    """A batch of snapshot rows, as (key, value) pairs from the sender's store."""
 
     kind: int
     rows: tuple[tuple[bytes, bytes], ...]
 
 
 class SnapshotEnd(NamedTuple):
-    """All rows were sent; `sessions` as (session id, timeout in ms, password). Answered by Position once installed."""
+    """Ends a snapshot, with its sessions as (id, timeout in ms, password). The reply is Position, once installed."""
 
     kind: int
     sessions: tuple[tuple[int, int, bytes], ...]
 
 
 class Propose(NamedTuple):
-    """One segment, unchanged, to be logged; and how far the leader has committed.
+    """One segment for the learner to log unchanged, and the leader's commit point.
 
-    `claims` are answers to what this learner itself forwarded: (index of the txn in the segment, ticket, error code,
-    body of the answer where the request failed).
+    `claims` matches txns to the requests that this learner forwarded. Each is (the txn's index in the segment, the
+    Forward's ticket, the error code, the response body if the request failed).
     """
 
     kind: int
@@ -160,7 +159,7 @@ class Propose(NamedTuple):
 
 
 class NewLeader(NamedTuple):
-    """The history that the leader leads with ends at (`last_zxid`, `last_crc`); the learner has been sent all of it."""
+    """Announces that the leader's initial history has been sent, and ends at (`last_zxid`, `last_crc`)."""
 
     kind: int
     epoch: int
@@ -169,21 +168,21 @@ class NewLeader(NamedTuple):
 
 
 class Enrol(NamedTuple):
-    """The learner of that epoch has a vote from now on, whatever it has forgotten."""
+    """Tells a learner in this epoch that it may vote from now on, even if it had lost its data."""
 
     kind: int
     epoch: int
 
 
 class NewLeaderAck(NamedTuple):
-    """That history is on disk here, and `epoch` is adopted on disk."""
+    """Confirms that the initial history and the adopted `epoch` are on the learner's disk."""
 
     kind: int
     epoch: int
 
 
 class UpToDate(NamedTuple):
-    """A quorum has adopted the epoch: serve clients once all up to `committed_zxid` is applied."""
+    """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`."""
 
     kind: int
     epoch: int
@@ -191,21 +190,21 @@ class UpToDate(NamedTuple):
 
 
 class Ack(NamedTuple):
-    """Everything up to `zxid` is on disk."""
+    """Confirms that everything up to `zxid` is on the learner's disk."""
 
     kind: int
     zxid: int
 
 
 class Commit(NamedTuple):
-    """Everything up to `zxid` is committed."""
+    """Announces that everything up to `zxid` is committed."""
 
     kind: int
     zxid: int
 
 
 class Ping(NamedTuple):
-    """The leader lives. `probe` counts up; its echo by a quorum proves that nobody else led when it was sent."""
+    """The leader's heartbeat. A quorum's echo of the increasing `probe` proves that no other server led at the time."""
 
     kind: int
     probe: int
@@ -213,8 +212,11 @@ class Ping(NamedTuple):
 
 
 class Pong(NamedTuple):
-    """The learner lives. `touched` are sessions whose clients were heard of here since the last Pong; `is_tight` says
-    that it is at the limit of its memory."""
+    """The learner's heartbeat reply.
+
+    `touched` lists the sessions that were active since the last Pong. `is_tight` means that the learner is at its
+    memory limit.
+    """
 
     kind: int
     probe: int
@@ -224,27 +226,26 @@ class Pong(NamedTuple):
 
 
 class HandOver(NamedTuple):
-    """The leader stops leading, in order; `designated` holds all that was committed and should be voted for."""
+    """Announces a graceful end of leadership. `designated` has every committed txn, and should get the votes."""
 
     kind: int
     designated: int
 
 
 class Refusal(NamedTuple):
-    """The link is about to be closed, and why; for the learner's log."""
+    """Gives the reason why the link is about to be closed, for the learner's diagnostic log."""
 
     kind: int
     reason: str
 
 
 class Forward(NamedTuple):
-    """A client's write, to be proposed by the leader. `ticket` counts up per link; claims name it.
+    """A client's write for the leader to propose. `ticket` increases per link, and identifies it in a claim.
 
-    `opcode` is the request's, `identities` are the (scheme, id) that the client has proved: the first is the address
-    that it comes from, and `port` the port there. A request for a new session has the opcode CREATE_SESSION, and in
-    `body` the session's timeout and password as `replica` packs them.
+    `identities` are the client's (scheme, id) pairs. The first is its address, and `port` is its port. A request for a
+    new session has the opcode CREATE_SESSION, and its `body` holds the timeout and password as `replica` packs them.
 
-    Of the kind FORWARD_LOCAL if nobody but the learner knows the session: the learner vouches for it.
+    The kind is FORWARD_LOCAL for a local session, which only the learner knows and vouches for.
     """
 
     kind: int
@@ -258,21 +259,21 @@ class Forward(NamedTuple):
 
 
 def identities_bytes(identities: tuple[tuple[str, str], ...]) -> int:
-    """About how much these identities add to a message."""
+    """Estimate how many bytes these identities add to a message."""
     return sum(len(scheme) + len(name.encode()) for scheme, name in identities)
 
 
 class Forwards(NamedTuple):
-    """Several of them, in order: what a learner's clients asked for at once. It costs both sides half as much."""
+    """A batch of Forwards in order, which is cheaper for both sides than separate messages."""
 
     kind: int
     forwards: tuple[Forward, ...]
 
 
 class Revalidate(NamedTuple):
-    """A client wants its session back at the learner: is it alive, is that its password? It then moves there.
+    """Asks the leader to check a reconnecting client's session and password, and to move the session to this learner.
 
-    `identities` and `port` as in Forward.
+    `identities` and `port` are as in Forward.
     """
 
     kind: int
@@ -285,7 +286,7 @@ class Revalidate(NamedTuple):
 
 
 class Revalidated(NamedTuple):
-    """The answer; `timeout_ms` is 0 where the session is gone or not this client's."""
+    """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client."""
 
     kind: int
     ticket: int
@@ -293,14 +294,14 @@ class Revalidated(NamedTuple):
 
 
 class SyncRequest(NamedTuple):
-    """A client's sync: tell me when I have been told of everything that was committed before this."""
+    """A client's sync. The leader replies after sending everything that was committed before this request."""
 
     kind: int
     ticket: int
 
 
 class Synced(NamedTuple):
-    """The answer: once all up to `zxid` is applied here, reads are fresh."""
+    """The reply to SyncRequest. Reads are up to date once the learner has applied `zxid`."""
 
     kind: int
     ticket: int

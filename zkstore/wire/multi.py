@@ -1,6 +1,7 @@
-"""multi and multiRead: several operations in one request, several results in one answer.
+"""The multi and multiRead requests, which carry several operations and return one result for each.
 
-Both are a sequence of MultiHeader (int type, boolean done, int code) + record, ended by a header that says done.
+Requests and responses are sequences of a MultiHeader (int type, boolean done, int code) and a record. A header with
+`done` set ends the sequence.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ OpResponse = PathResponse | CreatedResponse | StatResponse | DataResponse | Chil
 _HEADER: Final = struct.Struct(">i?i")
 
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
-"""Ends the operations and the results alike."""
+"""The header that ends both the operations and the results."""
 
 _WRITES: Final[dict[int, type[WriteRequest]]] = {
     Opcode.CREATE: CreateRequest,
@@ -67,16 +68,16 @@ class Op(NamedTuple):
 
 
 class MultiRequest(NamedTuple):
-    """The body of multi (writes, all or nothing) or of multiRead (reads, each for itself)."""
+    """The body of a multi (atomic writes) or a multiRead (independent reads)."""
 
     ops: tuple[Op, ...]
 
     @classmethod
     def decode(cls, reader: Reader, opcode: int = Opcode.MULTI) -> MultiRequest:
-        """Read the operations of a request with that `opcode`, which is MULTI or MULTI_READ.
+        """Decode the operations of a request whose `opcode` is MULTI or MULTI_READ.
 
-        Raises `MarshallingError` for an operation that this opcode does not take, a null path, an invalid create flag,
-        or a missing terminator; `TruncatedRecordError` where an operation is cut.
+        Raises `MarshallingError` for an operation that this opcode does not allow, a null path, an invalid create flag
+        or a missing terminator. Raises `TruncatedRecordError` for an incomplete operation.
         """
         known = _READS if opcode == Opcode.MULTI_READ else _WRITES
         ops: list[Op] = []
@@ -95,10 +96,10 @@ class MultiRequest(NamedTuple):
 
 
 class Result(NamedTuple):
-    """What came of one operation.
+    """The result of one operation.
 
-    `code` 0 and `opcode` not ERROR: it was done, and `response` is its answer (None for delete and check). Otherwise
-    `opcode` is ERROR and `code` says why: 0 was fine but rolled back, -2 was not tried, anything else is the failure.
+    On success, `code` is 0 and `response` is the operation's response, or None for delete and check. Otherwise `opcode`
+    is ERROR, and `code` is 0 for an operation that was rolled back, -2 for one that was not attempted, or the error.
     """
 
     opcode: int
@@ -113,7 +114,7 @@ class MultiResponse(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> MultiResponse:
-        """Read until the terminator; an unknown type is a `ProtocolError`, since where it ends is unknown, too."""
+        """Decode results up to the terminator. An unknown type raises `ProtocolError`, as its length is unknown."""
         results: list[Result] = []
         while True:
             kind, done, _ = _read_header(reader)
@@ -132,21 +133,21 @@ class MultiResponse(NamedTuple):
 
 
 def encode_result(opcode: int, body: bytes) -> bytes:
-    """One successful result, from the operation's opcode and its encoded answer (b"" for delete and check)."""
+    """Encode a successful result from the opcode and the encoded response, which is b"" for delete and check."""
     created = opcode in (Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL)
     return _HEADER.pack(Opcode.CREATE2 if created else opcode, False, 0) + body
 
 
 def encode_error(code: int) -> bytes:
-    """One error result. The code stands twice: the Java client reads the header's, the C client the body's."""
+    """Encode an error result. The code appears twice: the Java client reads the header's, the C client the body's."""
     return _HEADER.pack(Opcode.ERROR, False, code) + jute.int32(code)
 
 
 def _op(opcode: int, request: OpRequest) -> Op:
-    """An operation as the server takes it: in a multi a create's flags count for more than its opcode.
+    """Validate and normalise an operation. In a multi, a create's flags take precedence over its opcode.
 
-    They alone decide whether it makes a container, a TTL znode needs an opcode that brings the time, and that opcode
-    without a flag for a TTL znode is a plain create.
+    The flags alone decide whether it creates a container. A TTL znode needs the createTTL opcode, which carries the
+    TTL, and that opcode without a TTL flag is a plain create.
     """
     if request.path is None:
         raise MarshallingError

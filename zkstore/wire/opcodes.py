@@ -1,6 +1,6 @@
-"""The numbers of the client protocol: opcodes, xids with a meaning of their own, flags and modes.
+"""The constants of the client protocol: opcodes, reserved xids, flags and modes.
 
-Those that concern watches and what fires them are the model's: `zkstore.model.watches`.
+The constants for watch kinds and event types are in `zkstore.model.watches`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Final
 
 
 class Opcode(IntEnum):
-    """What a request asks for (RequestHeader.type). Numbers that are missing here are unknown to servers, too."""
+    """The request types (RequestHeader.type). Servers know no other numbers."""
 
     NOTIFICATION = 0
     CREATE = 1
@@ -31,7 +31,7 @@ class Opcode(IntEnum):
     CHECK_WATCHES = 17
     REMOVE_WATCHES = 18
     CREATE_CONTAINER = 19
-    DELETE_CONTAINER = 20  # servers' own, never a client's
+    DELETE_CONTAINER = 20  # internal to servers
     CREATE_TTL = 21
     MULTI_READ = 22
     AUTH = 100
@@ -43,7 +43,7 @@ class Opcode(IntEnum):
     ADD_WATCH = 106
     WHO_AM_I = 107
     ERROR = -1  # as the type of a multi's result, and of its terminator
-    CREATE_SESSION = -10  # servers' own, never a client's
+    CREATE_SESSION = -10  # internal to servers
     CLOSE_SESSION = -11
 
 
@@ -61,7 +61,7 @@ WRITES: Final = frozenset(
         Opcode.CLOSE_SESSION,
     }
 )
-"""Requests that the leader decides on; all others are answered by the server that the client is connected to."""
+"""The requests that go through the leader. The client's own server replies to all others."""
 
 PLAIN_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2})
 
@@ -72,7 +72,7 @@ XID_SET_WATCHES: Final = -8
 
 
 class CreateMode(IntEnum):
-    """The kind of znode that a create asks for, in `CreateRequest.flags`."""
+    """The kind of znode to create, in `CreateRequest.flags`."""
 
     PERSISTENT = 0
     EPHEMERAL = 1
@@ -84,14 +84,14 @@ class CreateMode(IntEnum):
 
 
 EPHEMERAL_MODES: Final = frozenset({CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL})
-"""Those of znodes that a session owns."""
+"""The modes that create a znode owned by a session."""
 
 STATE_SYNC_CONNECTED: Final = 3
-"""WatcherEvent.state: what servers always send; its `type` is the model's `EventType`."""
+"""The only WatcherEvent.state that servers send."""
 
 
 class AddWatchMode(IntEnum):
-    """The kind of watch that an addWatch asks for, in `AddWatchRequest.mode`.
+    """The kind of watch that an addWatch sets, in `AddWatchRequest.mode`.
 
     watch = await client.add_watch("/jobs", AddWatchMode.PERSISTENT_RECURSIVE)
     """

@@ -1,11 +1,10 @@
-"""The records that clients send, and the handshake: field by field as in the protocol, and nothing checked beyond that.
+"""The handshake, header and request records of the client protocol, laid out as in zookeeper.jute.
 
-Each has `decode(reader)` and `encode()`, which are each other's inverse. Paths are raw bytes and may be null, since
-whether a path makes sense is for the request's processor to say; so are data and ACL lists. Bytes that follow the last
-field are left unread. Source of the layouts: zookeeper.jute.
+Each record has `decode(reader)` and its inverse, `encode()`. Only the layout is checked. Paths, data and ACL lists are
+raw and may be null, because the request processor validates them. Bytes after the last field are left unread.
 """
 
-# Without `from __future__ import annotations`, which would have so many records compile theirs from text at each start.
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
 import struct
 from typing import Final, NamedTuple, Self
@@ -22,10 +21,9 @@ _REPLY_HEADER: Final = struct.Struct(">iqi")
 
 
 class ConnectRequest(NamedTuple):
-    """The first frame of a connection.
+    """The first frame of a connection. A `session_id` of 0 requests a new session.
 
-    `session_id` 0 asks for a new session. `read_only` None is an old client's record, which ends before that byte;
-    its answer must not have the byte either.
+    `read_only` is None if an old client omitted that byte. The response must then omit it too.
     """
 
     protocol_version: int
@@ -37,7 +35,7 @@ class ConnectRequest(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        """The last byte may be missing, and only that. Raises MarshallingError."""
+        """Decode the record, whose last byte is optional. Raises TruncatedRecordError if more is missing."""
         return cls(
             reader.int32(),
             reader.int64(),
@@ -48,17 +46,17 @@ class ConnectRequest(NamedTuple):
         )
 
     def encode(self) -> bytes:
-        """Without the last byte if `read_only` is None; a password of None is null on the wire."""
+        """Encode the record, omitting the last byte if `read_only` is None."""
         fixed = struct.pack(">iqiq", self.protocol_version, self.last_zxid_seen, self.timeout_ms, self.session_id)
         last = b"" if self.read_only is None else jute.boolean(self.read_only)
         return fixed + jute.buffer(self.password) + last
 
 
 class ConnectResponse(NamedTuple):
-    """The answer to a ConnectRequest; it has no ReplyHeader.
+    """The reply to a ConnectRequest. It has no ReplyHeader.
 
-    A refused (expired) session has `timeout_ms` 0, `session_id` 0 and a password of zeros. `read_only` None leaves the
-    byte out.
+    For an expired session, `timeout_ms`, `session_id` and the password are all zero. If `read_only` is None, that byte
+    is omitted.
     """
 
     protocol_version: int
@@ -69,7 +67,7 @@ class ConnectResponse(NamedTuple):
 
     @classmethod
     def decode(cls, reader: Reader) -> Self:
-        """The last byte may be missing, and only that. Raises MarshallingError."""
+        """Decode the record, whose last byte is optional. Raises TruncatedRecordError if more is missing."""
         return cls(
             reader.int32(),
             reader.int32(),
@@ -79,14 +77,14 @@ class ConnectResponse(NamedTuple):
         )
 
     def encode(self) -> bytes:
-        """As a request's: without the last byte if `read_only` is None, and null for a password of None."""
+        """Encode the record, omitting the last byte if `read_only` is None."""
         fixed = struct.pack(">iiq", self.protocol_version, self.timeout_ms, self.session_id)
         last = b"" if self.read_only is None else jute.boolean(self.read_only)
         return fixed + jute.buffer(self.password) + last
 
 
 class RequestHeader(NamedTuple):
-    """In front of every request; `xid` comes back in the answer, `opcode` may be a number that nobody knows."""
+    """Precedes every request. The reply echoes `xid`. `opcode` may be an unknown number."""
 
     xid: int
     opcode: int
@@ -100,7 +98,7 @@ class RequestHeader(NamedTuple):
 
 
 class ReplyHeader(NamedTuple):
-    """In front of every answer and watch event; a body follows only when `code` is 0."""
+    """Precedes every reply and watch event. A body follows only if `code` is 0."""
 
     xid: int
     zxid: int
@@ -118,7 +116,7 @@ class ReplyHeader(NamedTuple):
 
 
 class CreateRequest(NamedTuple):
-    """create, create2, createContainer. `flags` should be a `CreateMode`."""
+    """The request of create, create2 and createContainer. `flags` should be a `CreateMode`."""
 
     path: bytes | None
     data: bytes | None
@@ -134,7 +132,7 @@ class CreateRequest(NamedTuple):
 
 
 class CreateTtlRequest(NamedTuple):
-    """createTTL: as a create, and how long the znode may stay without change and children."""
+    """The request of createTTL. `ttl_ms` is how long the znode may stay unmodified and childless."""
 
     path: bytes | None
     data: bytes | None
@@ -151,7 +149,7 @@ class CreateTtlRequest(NamedTuple):
 
 
 class DeleteRequest(NamedTuple):
-    """delete; `version` -1 takes any."""
+    """The request of delete. A `version` of -1 matches any."""
 
     path: bytes | None
     version: int
@@ -165,7 +163,7 @@ class DeleteRequest(NamedTuple):
 
 
 class CheckVersionRequest(NamedTuple):
-    """check, inside a multi: fails the whole of it unless the znode is there with that `version` (-1: with any)."""
+    """A check in a multi, which fails the multi unless the znode exists with this `version`. -1 matches any."""
 
     path: bytes | None
     version: int
@@ -179,7 +177,7 @@ class CheckVersionRequest(NamedTuple):
 
 
 class SetDataRequest(NamedTuple):
-    """setData; `version` -1 takes any."""
+    """The request of setData. A `version` of -1 matches any."""
 
     path: bytes | None
     data: bytes | None
@@ -194,7 +192,7 @@ class SetDataRequest(NamedTuple):
 
 
 class SetAclRequest(NamedTuple):
-    """setACL; `version` means the znode's aversion, -1 takes any."""
+    """The request of setACL. `version` is compared with the znode's aversion, and -1 matches any."""
 
     path: bytes | None
     acl: AclList
@@ -209,7 +207,7 @@ class SetAclRequest(NamedTuple):
 
 
 class ReconfigRequest(NamedTuple):
-    """reconfig; strings that play no part are null. `config_version` -1 takes any."""
+    """The request of reconfig. Unused strings are null, and a `config_version` of -1 matches any."""
 
     joining: str | None
     leaving: str | None
@@ -229,7 +227,7 @@ class ReconfigRequest(NamedTuple):
 
 
 class PathRequest(NamedTuple):
-    """getACL, sync, getAllChildrenNumber; for getEphemerals `path` is a prefix."""
+    """The request of getACL, sync, getAllChildrenNumber and getEphemerals. For the last, `path` is a prefix."""
 
     path: bytes | None
 
@@ -259,7 +257,7 @@ class PathWatchRequest(NamedTuple):
 
 
 class AuthPacket(NamedTuple):
-    """auth: an identity for this connection. Nobody looks at `type`."""
+    """The request of auth, which adds an identity to the connection. `type` is ignored."""
 
     type: int
     scheme: str | None
@@ -274,7 +272,7 @@ class AuthPacket(NamedTuple):
 
 
 class SaslPacket(NamedTuple):
-    """sasl, request and answer alike: one token of the mechanism's exchange."""
+    """One token of a SASL exchange, in both the request and the response."""
 
     token: bytes | None
 
@@ -290,7 +288,7 @@ class SaslPacket(NamedTuple):
 
 
 def _watch_paths(reader: Reader) -> tuple[bytes, ...]:
-    """A list of paths where neither the list nor a path may be null (`MarshallingError`)."""
+    """Read a list of paths. Raises `MarshallingError` if the list or a path is null."""
     paths = reader.vector(Reader.buffer)
     if paths is None:
         raise MarshallingError
@@ -301,7 +299,7 @@ def _watch_paths(reader: Reader) -> tuple[bytes, ...]:
 
 
 class SetWatches(NamedTuple):
-    """setWatches: what a reconnected client still watches, and the last zxid that it has seen."""
+    """The request of setWatches: a reconnected client's watches, and the last zxid that it has seen."""
 
     relative_zxid: int
     data: tuple[bytes, ...]
@@ -317,7 +315,7 @@ class SetWatches(NamedTuple):
 
 
 class SetWatches2(NamedTuple):
-    """setWatches2: as setWatches, and the persistent ones."""
+    """The request of setWatches2, which adds persistent watches to setWatches."""
 
     relative_zxid: int
     data: tuple[bytes, ...]
@@ -335,7 +333,7 @@ class SetWatches2(NamedTuple):
 
 
 class AddWatchRequest(NamedTuple):
-    """addWatch; `mode` should be an `AddWatchMode`."""
+    """The request of addWatch. `mode` should be an `AddWatchMode`."""
 
     path: bytes | None
     mode: int
@@ -349,7 +347,7 @@ class AddWatchRequest(NamedTuple):
 
 
 class RemoveWatchesRequest(NamedTuple):
-    """checkWatches and removeWatches; `type` should be a `WatchKind`."""
+    """The request of checkWatches and removeWatches. `type` should be a `WatchKind`."""
 
     path: bytes | None
     type: int

@@ -1,10 +1,10 @@
-"""The bodies of answers, and the watch event: what follows a ReplyHeader with code 0.
+"""The response records and the watch event, which follow a ReplyHeader with code 0.
 
-Each has `decode(reader)` and `encode()`, which are each other's inverse. A server that keeps a znode's image sends that
-instead of encoding a `DataResponse`: the two are the same bytes.
+Each record has `decode(reader)` and its inverse, `encode()`. The server sends a znode's record image instead of
+encoding a `DataResponse`, because the bytes are the same.
 """
 
-# Without `from __future__ import annotations`, which would have so many records compile theirs from text at each start.
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
 from struct import Struct
 from typing import Final, NamedTuple, Self
@@ -23,7 +23,7 @@ def _stat(reader: Reader) -> Stat:
 
 
 def _paths(reader: Reader) -> tuple[bytes, ...]:
-    """A list of names or paths; servers never send a null in it."""
+    """Read a list of names or paths. Servers never send a null in it."""
     paths = reader.vector(Reader.buffer) or ()
     present = tuple([path for path in paths if path is not None])
     if len(present) < len(paths):
@@ -32,7 +32,7 @@ def _paths(reader: Reader) -> tuple[bytes, ...]:
 
 
 class PathResponse(NamedTuple):
-    """create: the path as it came to be; sync: the path as it was asked for."""
+    """The response to create, with the actual path, and to sync, with the requested path."""
 
     path: bytes | None
 
@@ -45,7 +45,7 @@ class PathResponse(NamedTuple):
 
 
 class CreatedResponse(NamedTuple):
-    """The answer to create2, createContainer and createTTL."""
+    """The response to create2, createContainer and createTTL."""
 
     path: bytes | None
     stat: Stat
@@ -59,7 +59,7 @@ class CreatedResponse(NamedTuple):
 
 
 class StatResponse(NamedTuple):
-    """The answer to exists, setData and setACL."""
+    """The response to exists, setData and setACL."""
 
     stat: Stat
 
@@ -72,7 +72,7 @@ class StatResponse(NamedTuple):
 
 
 class DataResponse(NamedTuple):
-    """The answer to getData and reconfig."""
+    """The response to getData and reconfig."""
 
     data: bytes | None
     stat: Stat
@@ -86,7 +86,7 @@ class DataResponse(NamedTuple):
 
 
 class AclResponse(NamedTuple):
-    """The answer to getACL."""
+    """The response to getACL."""
 
     acl: AclList
     stat: Stat
@@ -100,7 +100,7 @@ class AclResponse(NamedTuple):
 
 
 class ChildrenResponse(NamedTuple):
-    """getChildren: names without their parent; getEphemerals: whole paths. In no order."""
+    """The response to getChildren, with names, and to getEphemerals, with full paths. The order is unspecified."""
 
     children: tuple[bytes, ...]
 
@@ -113,7 +113,7 @@ class ChildrenResponse(NamedTuple):
 
 
 class Children2Response(NamedTuple):
-    """The answer to getChildren2."""
+    """The response to getChildren2."""
 
     children: tuple[bytes, ...]
     stat: Stat
@@ -127,7 +127,7 @@ class Children2Response(NamedTuple):
 
 
 class NumberResponse(NamedTuple):
-    """getAllChildrenNumber: how many descendants; addWatch: always 0."""
+    """The response to getAllChildrenNumber, with the number of descendants, and to addWatch, with 0."""
 
     number: int
 
@@ -147,7 +147,7 @@ class ClientInfo(NamedTuple):
 
 
 class WhoAmIResponse(NamedTuple):
-    """The answer to whoAmI."""
+    """The response to whoAmI."""
 
     identities: tuple[ClientInfo, ...]
 
@@ -175,5 +175,5 @@ class WatcherEvent(NamedTuple):
 
 
 def event_frame(event_type: int, path: bytes, zxid: int) -> bytes:
-    """A WatcherEvent with all that goes before it, as it is sent to each watcher."""
+    """Encode a complete watch event frame: the length, the ReplyHeader and the WatcherEvent."""
     return _EVENT.pack(28 + len(path), XID_NOTIFICATION, zxid, 0, event_type, STATE_SYNC_CONNECTED, len(path)) + path

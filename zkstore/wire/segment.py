@@ -1,22 +1,21 @@
-"""The segment: the txns of one group commit, as they stand in the log and travel to learners, byte for byte.
+"""A segment holds the txns of one group commit. The same bytes are stored in the log and sent to learners.
 
     magic "zkS"   3 bytes     format version   1 byte
     prev_zxid     8           zxid of the last txn before this segment, 0 at the very start
-    first_zxid    8           txns have consecutive zxids from here
-    digest_zxid   8           an earlier end of a segment, at or before prev_zxid ...
-    digest        8           ... and the digest of the tree there
-    prev_crc      4           crc of the segment before, 0 at the very start
-    count         4           txns
+    first_zxid    8           zxid of the first txn; the others follow consecutively
+    digest_zxid   8           the end of an earlier segment, at or before prev_zxid
+    digest        8           the tree's digest at digest_zxid
+    prev_crc      4           crc of the previous segment, 0 at the very start
+    count         4           number of txns
     body_bytes    4           length of what follows the header
-    crc           4           CRC-32 of all of the header before this field, then of the body
-
+    crc           4           CRC-32 of the header before this field, then of the body
     notes_bytes   4           only in format 2: length of the notes
-    notes                     only in format 2: msgpack, an array of notes on where clients are (`model.origins`)
-    txns                      msgpack, an array of txns (`model.txns`)
+    notes                     only in format 2: a msgpack array of origin notes (`model.origins`)
+    txns                      a msgpack array of txns (`model.txns`)
 
-All integers are big-endian. Because a segment names the zxid and the CRC of the one before it, the log is
-a chain: a hole or a fork shows when it is read. Because it names a digest, every server that applies it
-compares its own tree with the leader's. A segment without notes is written in format 1.
+All integers are big-endian. Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or
+fork in the log. The digest lets every server compare its tree with the leader's. A segment without notes is written in
+format 1.
 """
 
 from __future__ import annotations
@@ -48,11 +47,11 @@ FORMAT_VERSION: Final = 2
 _WITHOUT_NOTES: Final = 1
 
 
-@dataclass(slots=True, unsafe_hash=True)  # Nothing changes one, but a frozen one takes four times as long to make.
+@dataclass(slots=True, unsafe_hash=True)  # Never modified, but a frozen dataclass is much slower to create.
 class Segment:
-    """One segment's header, and in `data` the whole of it as stored and streamed.
+    """A segment's decoded header, and its complete bytes in `data`.
 
-    `first_zxid` and `last_zxid` are both included.
+    The range from `first_zxid` to `last_zxid` is inclusive.
     """
 
     prev_zxid: int
@@ -76,7 +75,7 @@ def encode(
     notes: Sequence[OriginNote] = (),
     packed: bytes | None = None,
 ) -> Segment:
-    """The segment of one or more txns, and of what is to be noted beside them. `packed` is their msgpack, if known."""
+    """Encode one or more txns and their origin notes as a segment. `packed` is the txns' msgpack, if available."""
     assert txns, "a segment has at least one txn"
     assert prev_zxid < first_zxid, "a segment comes after the one before it"
     body: bytes = packed or msgpack.packb(txns)
@@ -92,7 +91,7 @@ def encode(
 
 
 def relink(segment: Segment, *, digest_zxid: int, digest: int, prev_crc: int) -> Segment:
-    """The same txns and notes after another segment, with another digest named."""
+    """Return the same txns and notes with a different predecessor CRC and digest."""
     data = segment.data
     magic, version, prev_zxid, first_zxid, _, _, _, count, body_bytes = _HEADER.unpack_from(data)
     header = _HEADER.pack(magic, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, count, body_bytes)
@@ -108,9 +107,9 @@ def relink(segment: Segment, *, digest_zxid: int, digest: int, prev_crc: int) ->
 
 
 def decode(data: bytes) -> Segment:
-    """Check and take apart a segment's header. Raises DamageError, naming what does not fit.
+    """Decode a segment's header and verify its checksum. Raises a DamageError that names the problem.
 
-    Raises FormatTooNewError for a sound one of a later format, which has its header and checksum in the same place.
+    Raises FormatTooNewError for an intact segment of a later format, which keeps the same header layout.
     """
     if len(data) < _BODY_AT:
         raise DamageError(f"a segment of {len(data)} bytes is shorter than its header")
@@ -140,9 +139,9 @@ def _too_new(what: str) -> FormatTooNewError:
 
 
 def txns(segment: Segment) -> list[Txn]:
-    """The txns in a segment, oldest first; the n-th (from 0) has the zxid `first_zxid` + n.
+    """Decode a segment's txns, oldest first. The txn at index n has the zxid `first_zxid` + n.
 
-    Raises DamageError where the body is not an array of as many txns, and FormatTooNewError for one of a later kind.
+    Raises DamageError if the body does not hold that many txns, and FormatTooNewError for an unknown kind of txn.
     """
     try:
         return [
@@ -154,7 +153,7 @@ def txns(segment: Segment) -> list[Txn]:
 
 
 def fields(segment: Segment) -> tuple[tuple[Any, ...], ...]:
-    """The bare fields of each txn, unchecked, for a search for a few among many; `txn` makes a txn of them."""
+    """Return each txn's raw fields without validation, for fast searches. `txn` converts them to a txn."""
     try:
         unpacked = msgpack.unpackb(memoryview(segment.data)[_notes_end(segment.data) :], use_list=False)
     except (ValueError, TypeError, StructError) as error:
@@ -172,12 +171,12 @@ def _no_txn(segment: Segment, error: Exception) -> DamageError:
 
 
 def has_notes(segment: Segment) -> bool:
-    """Whether `notes` finds any; a look at one byte."""
+    """Return whether the segment has origin notes. This reads only one byte."""
     return segment.data[_VERSION_AT] != _WITHOUT_NOTES
 
 
 def notes(segment: Segment) -> list[OriginNote]:
-    """What is noted in a segment. Raises DamageError where that is something else."""
+    """Decode a segment's origin notes. Raises DamageError if they are malformed."""
     data = segment.data
     if not has_notes(segment):
         return []
@@ -204,7 +203,7 @@ def _note(zxid: Any, session_id: Any, origin: Any) -> OriginNote:
 
 
 def txn(fields: tuple[Any, ...]) -> Txn:
-    """The txn that has these fields. Raises what Python raises where there is none."""
+    """Build a txn from its raw fields. Malformed fields raise a built-in exception."""
     if fields[0] == MULTI:
         fields = (*fields[:4], tuple(map(txn, fields[4])))
     if type(fields[0]) is int and fields[0] > _KIND_MAX:

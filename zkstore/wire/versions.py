@@ -1,9 +1,8 @@
-"""The versions of what servers say to each other and write, and how servers of different releases get along.
+"""Version negotiation between servers, which lets different releases run in one ensemble.
 
-A release speaks all versions from `least` to `most`. Two servers speak the highest that both know. What only a later
-version has, be it a message, a kind of txn or a format on disk, is written once the ensemble as a whole has gone over
-to that version (`Membership.ensemble_version`), and not before: until then every server can go back to the release that
-it comes from.
+A release speaks every version from `least` to `most`, and two servers use the highest that both speak. A message, txn
+kind or disk format of a later version is written only after the whole ensemble has switched to that version
+(`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
 """
 
 from __future__ import annotations
@@ -15,13 +14,13 @@ from zkstore.wire.messages import VERSION
 
 
 class Versions(NamedTuple):
-    """A range, both ends included."""
+    """An inclusive range of versions."""
 
     least: int
     most: int
 
     def common(self, other: Versions) -> int | None:
-        """The highest that both know; None if there is none."""
+        """Return the highest version in both ranges, or None if they do not overlap."""
         most = min(self.most, other.most)
         return most if most >= max(self.least, other.least) else None
 
@@ -30,34 +29,34 @@ class Versions(NamedTuple):
 
 
 class Ability(NamedTuple):
-    """What a server says that it can do; `holds`: its ensemble is to stay at the version that it has."""
+    """The versions that a server advertises. With `holds`, it pins the ensemble to its current version."""
 
     versions: Versions
     holds: bool = False
 
 
 FIRST: Final = 5
-"""What servers that say nothing of a range speak, and an ensemble that never went over to another."""
+"""The version of servers that advertise no range, and of an ensemble that has never switched."""
 
 OVERFLOWING: Final = 6
-"""From this one on, counters of sequential names go on below zero: there are txns of the kind CREATE_OVERFLOWING."""
+"""The version from which sequence counters wrap to negative numbers, using CREATE_OVERFLOWING txns."""
 
 SPOKEN: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
 ABLE: Final = Ability(SPOKEN)
-"""A server of this release that was told nothing else."""
+"""What a server of this release advertises by default."""
 
 SPOKEN_BEFORE: Final = Versions(FIRST, FIRST)
-"""Those of the release before, to which servers can go back as long as their ensemble's version is among them."""
+"""The versions of release 0.1.0. Servers can roll back to it while their ensemble's version is among them."""
 
 
 def attainable(now: int, before: int, abilities: Sequence[Ability | None]) -> int:
-    """The highest version that all members speak, if none of them holds the ensemble where it is.
+    """Return the version that the ensemble should have: the highest that all members speak, unless one pins it.
 
-    If all of them do, it is the one that the release `before` speaks, for they want to go back there. Otherwise it is
-    `now`, the present one. A member that is away, or has not said what it speaks, is None: it may come back as the
-    older release that it was.
+    If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only
+    some do, it is `now`, the current version. The result is also `now` if a member is None, meaning that it is offline
+    or has not advertised its versions, because it may come back as an older release.
     """
     known = [ability for ability in abilities if ability is not None]
     if not known or len(known) < len(abilities):

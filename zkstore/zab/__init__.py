@@ -1,12 +1,12 @@
-"""Agreement: how the servers of an ensemble come to tell one history (Zab, at the grain of segments).
+"""Consensus: the Zab protocol, which gives all servers of an ensemble one log. It replicates segments of txns.
 
-Pure: events go in (a message, a link, a tick with its time, "that is on disk now"), effects come out (`effects`).
-Its owner, the server or the simulator, has the clock, the network and the disk.
+The package is pure. Events go in (a message, a link change, a clock tick, a finished disk write), and `effects` come
+out. The owner, which is the server or the simulator, provides the clock, the network and the disk.
 
-Safety rests on what is on disk before anything is answered: the epoch promised, the epoch adopted, and the log. The
-election is a hint that makes it quick.
+Safety depends on three things being on disk before a server replies: the promised epoch (ZooKeeper's acceptedEpoch),
+the adopted epoch (its currentEpoch) and the log. The election is only a hint that speeds up the choice of a leader.
 
-Read in this order: `effects`, what comes out; `peer`, one server from role to role, with `core`, which outlives
-roles; `election`; then the two sides of an epoch, `leading` and `learning`. Members and their votes:
-`membership`, `quorums`, `reconfiguration`, `enrolment`.
+Start with `effects`. Then read `peer`, which moves a server between roles, `core`, the state that outlives roles, and
+`election`. The two sides of an epoch are in `leading` and `learning`. Members and their votes are in `membership`,
+`quorums`, `reconfiguration` and `enrolment`.
 """

@@ -1,8 +1,8 @@
-"""The state that all roles share: the disk as agreement sees it, the configuration, the commit point, and the effects.
+"""The state that all roles share: the disk queue, the configuration, the commit point and the pending effects.
 
-Disk effects form one queue, whatever role asks for them: a role that ends leaves what it asked for behind, and it is
-still carried out. So `end` is the log's end once the queue is done, and `durable` the end that is on disk now. No role
-begins before the queue is empty: what an election or a promise says of the log is then on disk.
+Disk effects form a single queue, and they are carried out even if the role that requested them has ended. So `end` is
+where the log will end once the queue is drained, and `durable` is where it ends on disk now. A new role starts only
+when the queue is empty, so that a vote or a promise describes a log that is on disk.
 """
 
 from __future__ import annotations
@@ -45,33 +45,33 @@ from zkstore.zab.membership import Membership, PeerAddress
 from zkstore.zab.settings import DurableState, PeerSettings
 from zkstore.zab.wildcard_hosts import names_place, with_addresses
 
-# Every write makes these. Calling a NamedTuple's class takes twice as long.
+# Every write creates these effects. This is twice as fast as calling the NamedTuple's class.
 _make_send: Final = partial(tuple.__new__, Send)
 _make_append: Final = partial(tuple.__new__, Append)
 _make_committed: Final = partial(tuple.__new__, Committed)
 
 
 class Core:
-    """State that outlives roles.
+    """The state of a peer that outlives its roles.
 
     Attributes:
-        effects: what the owner has not taken yet.
-        promised_epoch, adopted_epoch, ensemble_id: on disk.
-        enrolment: FRESH, LOST or ENROLLED, on disk.
-        end: of the log, once all that was asked of the disk is done.
-        durable: of the log on disk.
-        known_committed: committed, as far as this server knows; at most what a leader has said.
-        committed_zxid: up to here the state machine was told so: also on this server's own disk.
-        config: the committed configuration.
-        pending: (zxid, configuration) of a reconfiguration that is in the log and not known to be committed.
-        wanted: the members that this server's lines name, as long as these count (`own_lines`); else None.
-        given_up_zxid: changes of the members up to here say nothing, since `begin_anew`.
-        leaving: why the present role is to end, once the event at hand is dealt with.
-        first_choice: the server to vote for first then.
-        gone: servers whose votes need not be waited for then.
-        znode_count: how large the tree is, as the owner has set it.
-        elders: others that are of an ensemble already, as the owner has set it.
-        abilities: the versions that the other servers speak, by their ids, likewise.
+        effects: The effects that the owner has not taken yet.
+        promised_epoch, adopted_epoch, ensemble_id: The values on disk.
+        enrolment: FRESH, LOST or ENROLLED, as on disk.
+        end: The end of the log once the disk queue is drained.
+        durable: The end of the log on disk.
+        known_committed: The highest zxid known to be committed. It never exceeds what a leader has announced.
+        committed_zxid: The commit point reported to the state machine. It is also on this server's disk.
+        config: The committed configuration.
+        pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
+        wanted: The members in the local configuration while that applies (see `local_config`), else None.
+        given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
+        leaving: The reason to end the current role after the current event, or None.
+        first_choice: The server to vote for first in the next election.
+        gone: The servers whose votes the next election need not wait for.
+        znode_count: The size of the tree, set by the owner.
+        elders: The other servers that already belong to an ensemble, set by the owner.
+        abilities: The protocol versions of the other servers by id, set by the owner.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class Core:
     # --- effects ----------------------------------------------------------------------------------
 
     def send(self, link: int, message: LinkMessage) -> None:
-        """Send on a link."""
+        """Send a message on a link."""
         self.effects.append(_make_send((link, message)))
 
     def hang_up(self, link: int, reason: str) -> None:
@@ -116,17 +116,17 @@ class Core:
         self.effects.append(HangUp(link, reason))
 
     def note(self, text: str) -> None:
-        """Have a line written to the server's log."""
+        """Write a line to the server's diagnostic log."""
         self.effects.append(Note(text))
 
     def stop(self, invariant: str, zxid: int, text: str) -> None:
-        """An invariant is broken; nothing is done from here on."""
+        """Stop this peer permanently because an invariant is violated."""
         if not self.is_stopped:
             self.is_stopped = True
             self.effects.append(Stop(invariant, zxid, text))
 
     def leave(self, reason: str, *, first_choice: int | None = None, gone: frozenset[int] = frozenset()) -> None:
-        """End the present role; the first reason counts."""
+        """End the current role after this event. Only the first reason is kept."""
         if self.leaving is None:
             self.leaving = reason
             self.first_choice = first_choice
@@ -136,7 +136,7 @@ class Core:
 
     @property
     def is_disk_idle(self) -> bool:
-        """Whether all that was asked of the disk is done."""
+        """Whether the disk queue is empty."""
         return not self._disk
 
     def _ask(self, effect: DiskEffect, point: Point | None = None, size: int = 0) -> None:
@@ -147,38 +147,38 @@ class Core:
         self.effects.append(effect)
 
     def promise(self, epoch: int) -> None:
-        """Never follow a leader of a lower epoch from when this is on disk."""
+        """Persist the promise never to follow a leader of a lower epoch."""
         assert epoch > self.promised_epoch, "promises only grow"
         self._ask(Promise(epoch))
 
     def adopt(self, epoch: int, *, enrols: bool = False) -> None:
-        """The log, as it is when the queue has come here, continues this epoch's history; this server has a vote.
+        """Persist that the log continues this epoch's history and, with `enrols`, that this server may vote.
 
-        A server alone promises an epoch to nobody: it has it on disk by adopting it.
+        A standalone server makes no separate promise. Adopting the epoch also records it as promised.
         """
         is_promised = epoch <= self.promised_epoch or self.settings.is_alone
         assert self.adopted_epoch <= epoch and is_promised, "an epoch is promised before it is adopted"
         self._ask(Adopt(epoch, enrols, settles=self.settings.is_alone))
 
     def belong(self, ensemble_id: bytes) -> None:
-        """This server is of that ensemble."""
+        """Persist the id of the ensemble that this server belongs to."""
         self._ask(Belong(ensemble_id))
 
     def append(self, segment: Segment) -> None:
-        """Put a segment after the end; the caller has checked that it fits there."""
+        """Append a segment to the log. The caller has checked that it follows the current end."""
         self.end = (segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
         self._ask(_make_append((segment,)), self.end, len(segment.data))
 
     def cut(self, point: Point) -> None:
-        """Cut the log back to the end of a segment."""
+        """Truncate the log to the end of a segment."""
         self.end = point
         while self._ends and self._ends[-1] > point[0]:
             self._ends.pop()
         self._ask(Cut(point[0]), point)
 
     def install_begin(self, zxid: int, crc: int, digest: int) -> None:
-        """A snapshot is about to arrive."""
+        """Start installing a snapshot from the leader."""
         self._ask(InstallBegin(zxid, crc, digest))
 
     def install_rows(self, rows: tuple[tuple[bytes, bytes], ...]) -> None:
@@ -186,17 +186,17 @@ class Core:
         self._ask(InstallRows(rows), size=sum(map(len, chain.from_iterable(rows))))
 
     def install_all(self, slices: RowSlices) -> None:
-        """Write a whole snapshot that is in memory already, and so adds nothing to what waits there."""
+        """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
         self._ask(InstallAll(slices))
 
     def install(self, point: Point, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
-        """All of it is there. Tree and log begin anew at `point`."""
+        """Finish installing a snapshot. The tree and the log restart at `point`."""
         self.end = point
         self._ends.clear()
         self._ask(Install(point[0], sessions), point)
 
     def finish(self, effect: DiskEffect) -> None:
-        """The oldest effect that was asked for is on disk."""
+        """Record that the oldest queued disk effect is durable."""
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
         asked, point, size = self._disk.popleft()
         self.backlog_bytes -= size
@@ -211,7 +211,7 @@ class Core:
             else:
                 self.known_committed = self.committed_zxid = point[0]
                 if self.pending:
-                    # It lay in the log that is gone. Whether it was ever committed, the snapshot's tree says.
+                    # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
                     self.pending = None
                     self.config_changes += 1
                 self.effects.append(Replaced(point[0]))
@@ -226,13 +226,13 @@ class Core:
             self.ensemble_id = asked.ensemble_id
 
     def lose(self, effect: DiskEffect) -> None:
-        """The oldest effect that was asked for has failed: neither it nor anything after it has happened or will."""
+        """Record that the oldest queued disk effect failed, and discard it and all later ones."""
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
         was_appending = any(isinstance(effect, Append) for effect, _, _ in self._disk)
         self._disk.clear()
         self.backlog_bytes = 0
         self.end = self.durable
-        self._ends.clear()  # `is_end` asks the history instead: it may hold what was to be cut
+        self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
         if was_appending:
             self._drop(self.durable[0])
 
@@ -242,10 +242,10 @@ class Core:
             self.pending = None
             self.config_changes += 1
 
-    # --- what is committed ------------------------------------------------------------------------
+    # --- the commit point -------------------------------------------------------------------------
 
     def is_end(self, zxid: int) -> bool:
-        """Whether a segment of this log ends there, or the log itself begins there."""
+        """Return whether a segment of this log ends at `zxid`, or the log starts there."""
         ends = self._ends
         if ends and ends[0] <= zxid:
             return zxid in ends
@@ -255,7 +255,7 @@ class Core:
         return point is not None and point[0] == zxid
 
     def commit_to(self, zxid: int) -> None:
-        """Everything up to `zxid`, the end of a segment in this log, is committed."""
+        """Advance the commit point to `zxid`, which must be the end of a segment in this log."""
         if zxid > self.known_committed:
             assert zxid <= self.end[0], "what is not in the log cannot be committed in it"
             self.known_committed = zxid
@@ -265,7 +265,7 @@ class Core:
             self._tell_committed()
 
     def _tell_committed(self) -> None:
-        """The state machine gets what is on this disk, too: a checkpoint of it is then never ahead of the log."""
+        """Report commits only up to the durable end, so that a checkpoint is never ahead of the log."""
         zxid = min(self.known_committed, self.durable[0])
         if zxid > self.committed_zxid:
             self.committed_zxid = zxid
@@ -274,15 +274,15 @@ class Core:
                 ends.popleft()
             self.effects.append(_make_committed((zxid,)))
 
-    # --- who decides ------------------------------------------------------------------------------
+    # --- the configuration ------------------------------------------------------------------------
 
     def has_quorum(self, ids: set[int]) -> bool:
-        """Whether these servers may decide: for the committed configuration, and for a pending one, too."""
+        """Return whether these servers are a quorum of the committed configuration and of the pending one, if any."""
         return self.config.has_quorum(ids) and (self.pending is None or self.pending[1].has_quorum(ids))
 
     @property
     def declared_enrolment(self) -> int:
-        """What this server tells others of its own past."""
+        """The enrolment state that this server reports to others."""
         return enrolment.declared(
             self.enrolment, is_of_ensemble=self.ensemble_id is not None, has_history=self.end != BEGINNING
         )
@@ -298,31 +298,31 @@ class Core:
         return self.config.voters if self.pending is None else self.config.voters | self.pending[1].voters
 
     def is_voter(self, server_id: int) -> bool:
-        """Whether the server votes in the committed or in a pending configuration."""
+        """Return whether the server votes in the committed or the pending configuration."""
         return server_id in self.config.voters or (self.pending is not None and server_id in self.pending[1].voters)
 
     def weighs(self, server_id: int) -> bool:
-        """Whether the server's acknowledgement adds to a quorum; one without weight is not elected either."""
+        """Return whether the server's acknowledgement adds to a quorum. A server without weight cannot be elected."""
         return self.config.weight(server_id) > 0 or (self.pending is not None and self.pending[1].weight(server_id) > 0)
 
     def is_member(self, server_id: int) -> bool:
-        """Whether the committed or a pending configuration names the server."""
+        """Return whether the server is in the committed or the pending configuration."""
         configs = [self.config] if self.pending is None else [self.config, self.pending[1]]
         return any(server_id in config.voters or server_id in config.observers for config in configs)
 
     def config_logged(self, membership: Membership, zxid: int) -> None:
-        """A reconfiguration is in the log: from now on both configurations decide."""
+        """Record that a reconfiguration is in the log. Until it commits, quorums of both configurations are needed."""
         if zxid <= self.known_committed:
             self.config_committed(membership)
             return
         if self.pending and self.pending[0] < zxid:
-            # Its leader proposed this one, so the one before is committed: nobody needs the oldest any more.
+            # A leader proposes one reconfiguration at a time, so the previous one must be committed.
             self._agree(self.pending[1])
         self.pending = (zxid, membership)
         self.config_changes += 1
 
     def config_committed(self, membership: Membership) -> None:
-        """A reconfiguration was applied, or came with a snapshot."""
+        """Record a reconfiguration that was applied, or that arrived in a snapshot."""
         if membership.version >= self.config.version and membership.version > self.given_up_zxid:
             self._agree(membership)
             if self.pending and self.pending[1].version <= membership.version:
@@ -336,24 +336,24 @@ class Core:
             self.wanted = None
 
     def found_at(self, addresses: tuple[PeerAddress, ...]) -> None:
-        """The others find this server there, and its own line does not say so."""
+        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
         if not self.config.version:
             self.config = with_addresses(self.config, self.server_id, addresses)
         mine = self.config.by_id.get(self.server_id)
         if self.wanted is None and mine is not None and not names_place(mine):
-            self.wanted = self.config  # To be corrected, now that others are there to find it.
+            self.wanted = self.config  # Peers can now reach this server, so its line must be corrected.
         if self.wanted is not None:
             self.wanted = with_addresses(self.wanted, self.server_id, addresses)
             if self.config.version and self.config.has_same_members(self.wanted):
                 self.wanted = None
 
     def version_with(self, server_id: int) -> int:
-        """The highest version that this server and that one speak."""
+        """Return the highest protocol version that both this server and the given one speak."""
         own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
         return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
 
     def begin_anew(self, members: Membership) -> None:
-        """Give up what was agreed on: too many of the voters that would have to agree are gone."""
+        """Replace the committed configuration without consensus, because too many of its voters are gone."""
         gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
         self.note(f"this server goes on without servers {gone}, which have no server.N line here and cannot be reached")
         reached = self.config.ensemble_version
@@ -365,9 +365,9 @@ class Core:
 
     @property
     def wish(self) -> int:
-        """The CRC of the wanted members, for a Join; 0 for none."""
+        """The CRC of the locally configured members, for a Join; 0 if there are none."""
         return self.wanted.members_crc if self.wanted is not None else 0
 
     def epoch_of_log(self) -> int:
-        """The epoch of the last segment on disk."""
+        """Return the epoch of the last segment on disk."""
         return epoch_of(self.durable[0])

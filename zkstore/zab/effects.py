@@ -1,11 +1,10 @@
-"""What agreement asks of the world around it. A `Peer` puts these into its `effects`; its owner takes them, in order.
+"""The effects that consensus requests from its owner. A `Peer` appends them to `effects`, to be taken in order.
 
-Disk effects are carried out one after the other in the order in which they were asked for (consecutive appends may be
-joined), and each is reported by `Peer.done` when, and only when, it is on disk. All other effects are carried out at
-once, and never wait for the disk.
+The owner carries out disk effects one at a time in that order, though it may combine consecutive appends. It reports
+each through `Peer.done` only once it is durable. All other effects are carried out at once and never wait for the disk.
 """
 
-# Without `from __future__ import annotations`, which would have so many records compile theirs from text at each start.
+# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeAlias
@@ -17,39 +16,39 @@ from zkstore.wire.segment import Segment
 
 
 class Gossip(NamedTuple):
-    """Tell a server, best effort. A newer one replaces an older one that has not been sent."""
+    """Send a vote to a server, best effort. A newer vote replaces an older one that is still unsent."""
 
     to: int
     vote: Vote
 
 
 class Dial(NamedTuple):
-    """Open a link to that server's peer port; the owner reports `Peer.dialled` or `Peer.broke`."""
+    """Open a link to a server's peer port. The owner reports the result with `Peer.dialled` or `Peer.broke`."""
 
     link: int
     server_id: int
 
 
 class Send(NamedTuple):
-    """Send on a link, in order."""
+    """Send a message on a link, in order."""
 
     link: int
     message: LinkMessage
 
 
 class HangUp(NamedTuple):
-    """Close a link; `reason` is for the log. Nothing more is reported of it."""
+    """Close a link, and report no further events for it. `reason` is for the diagnostic log."""
 
     link: int
     reason: str
 
 
 class SendSnapshot(NamedTuple):
-    """Send the newest checkpoint on this link (SnapshotBegin, SnapshotRows..., SnapshotEnd), at the link's own pace,
-    while everything else goes on; then report `Peer.snapshot_sent` with the checkpoint's zxid and CRC.
+    """Stream the newest checkpoint on a link, in the background and at the link's pace.
 
-    One of before `after_zxid` will not do: write another one. Do so, too, for one of before `recent_zxid`, but that may
-    be sent where there can be no other.
+    The owner sends SnapshotBegin, SnapshotRows and SnapshotEnd, then calls `Peer.snapshot_sent` with the checkpoint's
+    zxid and CRC. If the checkpoint is older than `after_zxid`, the owner must write a new one first. It should also do
+    so if the checkpoint is older than `recent_zxid`, but may send the old one if it cannot.
     """
 
     link: int
@@ -61,15 +60,17 @@ class SendSnapshot(NamedTuple):
 
 
 class Promise(NamedTuple):
-    """Put the promise not to follow a leader of a lower epoch on disk."""
+    """Persist the promise not to follow a leader of a lower epoch. This is ZooKeeper's acceptedEpoch."""
 
     epoch: int
 
 
 class Adopt(NamedTuple):
-    """Put on disk that the history of this epoch's leader has been adopted; if it `enrols`, also that this server has
-    a vote from now on (ENROLLED of `wire.messages`); if it `settles`, that all that is written in it is committed, as
-    nobody else decides."""
+    """Persist that this server has adopted the history of the epoch's leader. This is ZooKeeper's currentEpoch.
+
+    With `enrols`, also persist that this server may vote from now on (ENROLLED in `wire.messages`). With `settles`,
+    persist that every write of the epoch is committed, because this server decides on its own.
+    """
 
     epoch: int
     enrols: bool = False
@@ -77,13 +78,13 @@ class Adopt(NamedTuple):
 
 
 class Belong(NamedTuple):
-    """Put on disk which ensemble this server belongs to from now on."""
+    """Persist the id of the ensemble that this server belongs to."""
 
     ensemble_id: bytes
 
 
 class Append(NamedTuple):
-    """Put a segment after the log's end."""
+    """Append a segment to the log."""
 
     segment: Segment
 
@@ -95,7 +96,7 @@ class Cut(NamedTuple):
 
 
 class InstallBegin(NamedTuple):
-    """Prepare a place for a snapshot that arrives, beside what is there; an earlier half is forgotten."""
+    """Prepare to receive a snapshot next to the current state, and discard any incomplete earlier one."""
 
     zxid: int
     crc: int
@@ -103,24 +104,26 @@ class InstallBegin(NamedTuple):
 
 
 class InstallRows(NamedTuple):
-    """Put rows of the snapshot there, as they were sent."""
+    """Write rows of the incoming snapshot as they were sent."""
 
     rows: tuple[tuple[bytes, bytes], ...]
 
 
 RowSlices: TypeAlias = Callable[[], Iterable[Sequence[tuple[bytes, bytes]]]]
-"""Gives all znodes of a tree as (path, record), some at a time."""
+"""A function that yields all znodes of a tree as (path, record), in batches."""
 
 
 class InstallAll(NamedTuple):
-    """Put all rows of the snapshot there: this server has them in memory, and `slices` gives some at a time."""
+    """Write all rows of a snapshot that is already in memory. `slices` yields them in batches."""
 
     slices: RowSlices
 
 
 class Install(NamedTuple):
-    """All rows are there: check the digest, then the tree that they make replaces checkpoint, snapshots and log, in
-    one step. What does not fit its digest leaves the old state as it was, and is reported by `Peer.failed`."""
+    """Verify the received snapshot's digest, then atomically replace the checkpoint, snapshots and log with it.
+
+    If the digest does not match, the old state is kept and the owner calls `Peer.failed`.
+    """
 
     zxid: int
     sessions: tuple[tuple[int, int, bytes], ...]
@@ -132,9 +135,9 @@ DiskEffect: TypeAlias = Promise | Adopt | Belong | Append | Cut | InstallBegin |
 
 
 class Learned(NamedTuple):
-    """A segment was taken into the history, uncommitted as yet: it follows the one learned before.
+    """A segment was added to the log, directly after the previous one. It is not committed yet.
 
-    `claims` as in `wire.messages.Propose`.
+    `claims` is described in `wire.messages.Propose`.
     """
 
     segment: Segment
@@ -142,34 +145,37 @@ class Learned(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """Everything up to `zxid`, the end of a segment, is committed: apply it."""
+    """Everything up to `zxid`, the end of a segment, is committed and must be applied."""
 
     zxid: int
 
 
 class Dropped(NamedTuple):
-    """What was learned after `zxid` was never committed and is gone."""
+    """The txns after `zxid` were never committed and have been discarded."""
 
     zxid: int
 
 
 class Replaced(NamedTuple):
-    """The installed snapshot's tree is the state now; everything learned before is gone."""
+    """The installed snapshot is now the state. Everything learned before it is discarded."""
 
     zxid: int
 
 
 class Lead(NamedTuple):
-    """The epoch is this server's: a quorum has adopted it. Propose; serve clients.
+    """A quorum has adopted this server's epoch, so it may propose and serve clients.
 
-    All of the initial history has been committed by a `Committed` before this.
+    A `Committed` for the whole initial history precedes this effect.
     """
 
     epoch: int
 
 
 class Follow(NamedTuple):
-    """In step with the leader's commit point: serve clients, forward writes on `link`. Observers have no `votes`."""
+    """This server is in sync with the leader, so it may serve clients and forward writes on `link`.
+
+    `votes` is False for an observer.
+    """
 
     epoch: int
     leader: int
@@ -178,22 +184,26 @@ class Follow(NamedTuple):
 
 
 class Look(NamedTuple):
-    """Neither leading nor following any more (or yet): serve nobody, end what was under way. `reason` is for logs."""
+    """This server neither leads nor follows: stop serving clients and abort outstanding work. `reason` is logged."""
 
     reason: str
 
 
 class GoOver(NamedTuple):
-    """The log has, or is about to have, that the ensemble goes over to this version: to be noted where an older release
-    looks, before anything that is written later. `overflowed_zxid`: see `model.tree`."""
+    """Record the ensemble's new version where an older release checks it, before any later write.
+
+    The log contains, or is about to contain, the switch to this version. For `overflowed_zxid`, see `model.tree`.
+    """
 
     version: int
     overflowed_zxid: int = 0
 
 
 class Relay(NamedTuple):
-    """What `replica` on the other side has to say (Forward and Forwards, Revalidate, SyncRequest, Pong's sessions;
-    Revalidated, Synced). `server_id` is the sender."""
+    """A message for the `replica` layer from its counterpart on server `server_id`.
+
+    A leader gets Forward, Forwards, Revalidate, SyncRequest and Pong. A learner gets Revalidated and Synced.
+    """
 
     link: int
     server_id: int
@@ -201,23 +211,23 @@ class Relay(NamedTuple):
 
 
 class Fill(NamedTuple):
-    """Propose a txn that changes nothing, if nothing else is to be proposed: a server waits for the next commit."""
+    """Propose a no-op txn if there is nothing else to propose, because a server is waiting for the next commit."""
 
 
 class Confirmed(NamedTuple):
-    """A quorum has confirmed this leader after `Peer.confirm` returned that ticket: syncs up to it may be answered."""
+    """A quorum has confirmed this leader since `Peer.confirm` returned `ticket`. Syncs up to it may complete."""
 
     ticket: int
 
 
 class Note(NamedTuple):
-    """For the log of the server: a line of the story that an election tells."""
+    """A line for the server's diagnostic log, such as a step of an election."""
 
     text: str
 
 
 class Stop(NamedTuple):
-    """An invariant is broken: this server must not go on. `invariant` is in `invariant_names`, `zxid` says where."""
+    """An invariant is violated at `zxid`, and this server must stop. `invariant` is a key in `invariants`."""
 
     invariant: str
     zxid: int

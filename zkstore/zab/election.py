@@ -1,22 +1,22 @@
-"""Fast leader election: which server should lead. A hint that makes agreement quick; safety never rests on it.
+"""Fast leader election. Its result is only a hint that speeds up consensus; safety never depends on it.
 
-Every server that looks for a leader sends its vote to all voters. It votes for itself at first, and turns to any
-candidate that is better: by the epoch whose history it has adopted, then the end of its log, then its id. In one round
-a server's vote only ever gets better, so votes may be lost, doubled, overtaken or late: the best one heard of a sender
-counts, and all servers that hear each other end at the same one.
+A looking server sends its vote to all voters. It first votes for itself, then switches to any better candidate.
+Candidates are compared by adopted epoch, then by last zxid, then by id. Within a round a server's vote only improves,
+so votes may be lost, duplicated, reordered or delayed. The best vote from each sender counts, and all connected servers
+converge on one candidate.
 
-While a reconfiguration is under way, servers know different voters. A server counts only the votes of voters that it
-knows, but these may be for any server: the one with the better log knows better (and discovery asks again). A server
-that is no voter as far as it knows votes too, though never for itself: servers with a newer configuration may need its
-vote.
+During a reconfiguration, servers disagree about who the voters are. A server counts only votes from voters that it
+knows, but accepts any candidate: a server with a better log has the newer configuration, and discovery checks again. A
+server that believes it is not a voter still votes, though never for itself, because servers with a newer configuration
+may need its vote.
 
-Two tables are kept apart (ZOOKEEPER-3537): votes of this round, and what servers that are not looking say of their
-leader. Those are compared by leader and epoch only (ZOOKEEPER-1732, 1805, 1818): their rounds and zxids are from other
-times.
+The votes of the current round are kept apart from the reports of servers that already have a leader (ZOOKEEPER-3537).
+Those reports are compared only by leader and epoch, because their rounds and zxids come from earlier elections
+(ZOOKEEPER-1732, 1805, 1818).
 
-Where some servers do not reach each other, votes still come everywhere by way of servers that reach both sides, and
-could be for a server that most cannot follow. So after a while, a server that has heard no quorum stops standing; and a
-leader that no quorum vouches for is taken at its word.
+In a partial partition, votes spread through servers that reach both sides, and may elect a server that most cannot
+reach. So after a while, a server that has not heard from a quorum withdraws its candidacy, and believes a server that
+claims to lead even if no quorum confirms it.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from zkstore.zab.membership import Membership
 from zkstore.zab.quorums import Joint, Quorums
 
 ROUND_MAX: Final = 1 << 60
-"""Rounds count elections; a vote that names a later one is not believed: one bad message would use the numbers up."""
+"""Votes with a higher round are ignored. Otherwise one bad message could exhaust the round numbers."""
 
 
 _LATE: Final = 8
-"""Times the first interval: a vote that waits so long to be told again was told four times in vain."""
+"""An election is overdue once the resend interval has grown by this factor: the vote was sent four times in vain."""
 
 GUESTS_MAX: Final = 64
-"""Servers that are no voters as far as we know, and are told our votes while we look; a newer configuration has few."""
+"""The most servers unknown as voters that receive our votes. A newer configuration adds only a few."""
 
 
 class Candidate(NamedTuple):
-    """A server that could lead; the larger one is the better. The zxid is the end of its log on disk (R6)."""
+    """A possible leader. The greater tuple is the better one. The zxid is the end of its log on disk (R6)."""
 
     adopted_epoch: int
     last_zxid: int
@@ -49,15 +49,15 @@ class Candidate(NamedTuple):
 
 
 NOBODY: Final = Candidate(-1, 0, 0)
-"""The vote of a server that must not stand and has heard of none that may."""
+"""The vote of a server that cannot be a candidate and knows of no other candidate."""
 
 
 class ElectionSettings(NamedTuple):
-    """Durations in milliseconds.
+    """The timing of an election, in milliseconds.
 
     Attributes:
-        finalize_ms: how long a quorum that agrees waits for those voters that it has not heard agree, too.
-        resend_min_ms, resend_max_ms: a vote is told again after the first, then twice as long, up to the second.
+        finalize_ms: How long to wait for the remaining voters once a quorum agrees.
+        resend_min_ms, resend_max_ms: The bounds of the interval for resending a vote, which doubles each time.
     """
 
     finalize_ms: int = 100
@@ -66,21 +66,22 @@ class ElectionSettings(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """The server that is to lead, which may be this one, and the reason for the log."""
+    """The elected leader, which may be this server, and a reason for the diagnostic log."""
 
     leader: int
     reason: str
 
 
 class Voting:
-    """One server's votes. Call `configure`, then `start`; then `heard` and `tick` until there is a `decision`.
+    """One server's election state, like ZooKeeper's FastLeaderElection.
 
-    It goes on answering others after that: keep calling `heard`. Its owner takes `gossip` and empties the list.
+    Call `configure` and `start`, then `receive_vote` and `tick` until there is a `decision`. Keep calling
+    `receive_vote` afterwards, so that looking servers get replies. The owner sends the votes in `gossip` and clears the
+    list.
 
     Attributes:
-        state: what this server says of itself in votes; LOOKING until the decision.
-        round: which election this is; servers that agree share it.
-        next_due_ms: when `tick` has something to do; None while it has not.
+        state: The state that this server reports in its votes. It is LOOKING until the decision.
+        round: The number of this election. Servers that agree have the same round.
     """
 
     def __init__(self, server_id: int, settings: ElectionSettings) -> None:
@@ -97,13 +98,13 @@ class Voting:
         self._choice = self._vote = NOBODY
         # Each voter's candidate in this round.
         self._votes: dict[int, Candidate] = {}
-        # What voters that are not looking say; once this server is not looking either, what all of them said since.
+        # The reports of voters that are not looking. After the decision, it holds every voter's latest vote.
         self._settled: dict[int, Vote] = {}
-        # Servers not known as voters here: a newer configuration may count their votes, so they need this server's.
+        # Servers that are not voters here. They may be voters in a newer configuration, so they get our votes.
         self._guests: set[int] = set()
-        # Those of them that stand: they know a newer configuration, so this server does not know all voters.
+        # Guests that vote for themselves. They have a newer configuration, so our list of voters is incomplete.
         self._contenders: set[int] = set()
-        # The last answer to each server: two servers that cannot convince each other must not go on about it.
+        # The last reply to each server, so that two servers that disagree do not reply to each other forever.
         self._answers: dict[int, tuple[Vote, Vote]] = {}
         self._gone: set[int] = set()
         self._heard: set[int] = set()
@@ -114,14 +115,14 @@ class Voting:
 
     @property
     def next_due_ms(self) -> int | None:
-        """When `tick` has something to do."""
+        """When `tick` must be called next, or None if no timer is running."""
         dues = [due for due in (self._resend_due_ms, self._finalize_due_ms) if due is not None]
         return min(dues, default=None)
 
-    # --- what the owner says ----------------------------------------------------------------------
+    # --- calls from the owner ---------------------------------------------------------------------
 
     def configure(self, current: Membership, pending: Membership | None = None) -> None:
-        """Whose votes count from now on; while a change is pending, quorums of both are needed. Before `start`, too."""
+        """Set the voters, at first before `start`. While a change is pending, quorums of both sets are needed."""
         self._quorums = Joint(current.quorums, pending.quorums) if pending else current.quorums
         self._voters = self._quorums.voters
         members = self._voters | current.observers | (pending.observers if pending else frozenset())
@@ -143,13 +144,13 @@ class Voting:
         first_choice: int | None = None,
         gone: Set[int] = frozenset(),
     ) -> None:
-        """Look for a leader, in a new round.
+        """Start looking for a leader in a new round.
 
         Args:
-            adopted_epoch, last_zxid: what is on this server's disk.
-            may_stand: False for one whose disk takes no writes: it votes for others only.
-            first_choice: the server to vote for instead of oneself (a leader that retires has named it).
-            gone: servers whose connection just broke; nobody waits for their votes, unless they speak again.
+            adopted_epoch, last_zxid: The values on this server's disk.
+            may_stand: False if the disk rejects writes. The server then votes only for others.
+            first_choice: The server to vote for instead of this one, as named by a leader that is handing over.
+            gone: Servers whose connection just broke. Their votes are not awaited unless they are heard from again.
         """
         self.round += 1
         self.state, self.decision, self._is_established, self._is_cut_off = LOOKING, None, False, False
@@ -168,7 +169,7 @@ class Voting:
         self._count(now_ms)
 
     def heard(self, vote: Vote, now_ms: int) -> str | None:
-        """A vote came in. Returns what is wrong with it, for the log, if something is."""
+        """Process a vote. If it is invalid, return the reason for the diagnostic log."""
         if vote.sender == self.server_id:
             return "another server sends votes with this server's id; give each its own (myid)"
         if vote.round > ROUND_MAX:
@@ -196,7 +197,7 @@ class Voting:
         return None
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due by `now_ms`."""
+        """Run the timers that are due at `now_ms`."""
         if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
         elif self._resend_due_ms is not None and now_ms >= self._resend_due_ms:
@@ -207,9 +208,9 @@ class Voting:
                 self._lose_patience()
 
     def establish(self, epoch: int) -> None:
-        """The decision has come true: the leader leads `epoch`, and this server leads it or is in step.
+        """Record that the elected leader has established `epoch`, and that this server leads it or is in sync.
 
-        All servers are told at once, observers too: those that look for a leader wait for this.
+        All servers, including observers, are notified at once, because looking servers are waiting for this.
         """
         assert self.decision is not None, "a server that looks is not established"
         self._is_established = True
@@ -217,10 +218,10 @@ class Voting:
         self._tell(self._voters | self._observers)
 
     def futile(self) -> str | None:
-        """Why it is in vain to wait for the decision to come true; None if it is not. To be asked after `heard`.
+        """Return why the elected leader can no longer establish itself, or None. Call this after `receive_vote`.
 
-        A supporter, or the leader, that is heard looking in a later round or with another leader has changed its mind;
-        waiting out the time limit for it would cost seconds (ZOOKEEPER-3109).
+        If the leader or a supporter is looking in a later round, or has another leader, it has changed its vote.
+        Waiting for the timeout instead would cost seconds (ZOOKEEPER-3109).
         """
         if self.decision is None or self._is_established:
             return None
@@ -234,17 +235,17 @@ class Voting:
     # --- this round -------------------------------------------------------------------------------
 
     def _heard_voter(self, vote: Vote, now_ms: int) -> None:
-        """From a voter, or from one whose configuration is newer than this server's: it knows the voters better."""
+        """Process a vote from a voter, or from a server with a newer configuration."""
         if vote.state == LOOKING:
             self._heard_looking(vote, now_ms)
         else:
-            # One that observes may have been given its vote since, or have lost it in a change that is news here.
+            # This includes observers, whose role may have changed in a reconfiguration that we have not seen.
             self._heard_settled(vote, now_ms)
 
     def _heard_looking(self, vote: Vote, now_ms: int) -> None:
         settled = self._settled.get(vote.sender)
         if settled is not None and settled.round != vote.round:
-            # It looks again. One of the same round was only overtaken by what it said after it.
+            # The sender is looking again. A vote of the same round would merely have arrived out of order.
             del self._settled[vote.sender]
         proposed = self._candidate(vote)
         if vote.round < self.round:
@@ -259,14 +260,14 @@ class Voting:
         self._take(vote.sender, proposed, now_ms)
 
     def _take(self, sender: int, proposed: Candidate, now_ms: int) -> None:
-        """A voter's choice in this round."""
+        """Record a voter's candidate in this round."""
         if proposed > self._vote:
             self._turn_to(proposed)
         self._votes[sender] = max(self._votes.get(sender, NOBODY), proposed)
         self._count(now_ms)
 
     def _count(self, now_ms: int) -> None:
-        """Whether this round is over: at once where all agree, a little later where a quorum does."""
+        """End the round at once if all voters agree, or after `finalize_ms` if only a quorum does."""
         leader = self._vote.leader
         supporters = {s for s, proposed in self._votes.items() if proposed.leader == leader and proposed != NOBODY}
         if not self._quorums.has_quorum(supporters):
@@ -283,16 +284,18 @@ class Voting:
             self._votes[self.server_id] = candidate
         self._tell(self._voters | self._guests)
 
-    # --- where not all reach each other -----------------------------------------------------------
+    # --- partial partitions -----------------------------------------------------------------------
 
     @property
     def _is_late(self) -> bool:
-        """Whether this server has looked for a while."""
+        """Whether this server has been looking for a long time."""
         return self._resend_ms >= min(_LATE * self._settings.resend_min_ms, self._settings.resend_max_ms)
 
     def _lose_patience(self) -> None:
-        """Follow any server that leads; or do not stand, if no quorum is heard. Servers that are not heard may have
-        this server's vote for itself already: that takes a new round."""
+        """Follow any server that claims to lead, or else withdraw the candidacy if no quorum is reachable.
+
+        Withdrawing needs a new round, because unreachable servers may already hold this server's vote for itself.
+        """
         self._consider_all()
         if self.state == LOOKING and not self._is_cut_off and not self._quorums.has_quorum(self._heard):
             self._is_cut_off = True
@@ -302,7 +305,7 @@ class Voting:
                 self._turn_to(NOBODY)
 
     def _stand_again(self, now_ms: int) -> None:
-        """Once a quorum is heard."""
+        """Become a candidate again once a quorum is reachable."""
         if self._is_cut_off and self.state == LOOKING and self._quorums.has_quorum(self._heard):
             self._is_cut_off = False
             if self._choice > self._vote:
@@ -313,7 +316,7 @@ class Voting:
 
     def _heard_settled(self, vote: Vote, now_ms: int) -> None:
         if vote.sender in self._voters and self._is_stranger(vote.leader) and len(self._guests) < GUESTS_MAX:
-            # A leader that this configuration does not know yet does not know either that this server looks.
+            # The leader is not in our configuration, so it does not know yet that this server is looking.
             self._guests.add(vote.leader)
             self._tell([vote.leader])
         known = self._settled.get(vote.sender)
@@ -329,9 +332,11 @@ class Voting:
                 self._consider(leading)
 
     def _consider(self, leading: Vote) -> None:
-        """A server says that it leads: it does if a quorum says so, too, or would with this server in it. With a newer
-        configuration it knows better what a quorum is: all voters known here may be gone. And where this server has
-        looked for long, its followers may be out of reach."""
+        """Accept a server's claim to lead if a quorum, counting this server, supports it.
+
+        Also accept it if the claimant has a newer configuration, because the voters known here may all be gone, or if
+        the election is overdue, because the claimant's followers may be unreachable.
+        """
         claim = (leading.leader, leading.adopted_epoch)
         if self.state != LOOKING or leading.adopted_epoch < 0:
             return
@@ -340,18 +345,18 @@ class Voting:
         knows_better = leading.config_version > self._config_version
         if self._quorums.has_quorum(supporters) or knows_better or self._is_late:
             self.round = leading.round
-            # Even if it has no weight here: they follow it by a configuration that is news to this server.
+            # The leader may have no weight here: its followers then use a configuration that we have not seen.
             established = Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader)
             self._decide(established, "it leads already")
 
     def _has_turned(self, vote: Vote) -> bool:
         assert self.decision is not None
         if vote.state == LOOKING:
-            # In one round votes only get better: a better one than we decided for came after it.
+            # Votes only improve within a round, so a better vote was sent after our decision.
             return vote.round > self.round or (vote.round == self.round and self._candidate(vote) > self._vote)
         return vote.leader != self.decision.leader and vote.round >= self.round
 
-    # --- what is said -----------------------------------------------------------------------------
+    # --- sending votes ----------------------------------------------------------------------------
 
     def _decide(self, candidate: Candidate, reason: str) -> None:
         self._vote = candidate
@@ -365,7 +370,7 @@ class Voting:
         self._tell(self._voters | self._guests)
 
     def _answer(self, vote: Vote) -> None:
-        """Tell one that is behind, once: what it says again and again is answered when our vote is told again."""
+        """Send our vote once to a server that is behind. Its repeats are covered by our periodic resend."""
         answer = (vote, self._own_vote())
         if self._answers.get(vote.sender) != answer:
             self._answers[vote.sender] = answer
@@ -388,8 +393,7 @@ class Voting:
         )
 
     def _candidate(self, vote: Vote) -> Candidate:
-        """The candidate of a vote. One that is no voter here, or has no weight here, stands by a newer configuration:
-        by this server's, it would not stand."""
+        """Return a vote's candidate. One without a vote or weight here must have a newer configuration."""
         if vote.adopted_epoch < 0:
             return NOBODY
         return Candidate(vote.adopted_epoch, vote.last_zxid, vote.leader)
@@ -405,7 +409,7 @@ class Voting:
         return self.server_id in self._voters
 
     def _staggered(self, interval_ms: int) -> int:
-        """Spread by id, so that servers that started together do not go on talking at the same instants."""
+        """Offset the interval by server id, so that servers started together do not stay in lockstep."""
         return interval_ms + interval_ms * (self.server_id % 8) // 16
 
 

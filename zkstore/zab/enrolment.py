@@ -1,31 +1,31 @@
-"""Enrolment: a server that may have forgotten what it promised or acknowledged has no vote until a leader has
-brought it in step. Its disk records whether that has happened.
+"""Enrolment: a server that may have lost its promises or acknowledgements cannot vote until a leader has synced it.
 
-An empty disk looks the same whether it is a new server's or one that was wiped, and a wiped server would help to lose
-what it has acknowledged (ZOOKEEPER-261). So a server is not believed before it was *enrolled*:
+A new server and a wiped one both have an empty disk, and a wiped server's vote could lose writes that it has
+acknowledged (ZOOKEEPER-261). So a server is trusted only once its disk records that it is *enrolled*:
 
-    FRESH      nothing here: a new server, or a wiped one; or data that was never an ensemble's
-    LEARNING   as FRESH, and an ensemble's history has begun to arrive (only said, not put on disk)
-    LOST       what was here was damaged, and was set aside
-    ENROLLED   all that this server ever promised and acknowledged since it was enrolled is here
+    FRESH      a new or wiped server, or one whose data never belonged to an ensemble
+    LEARNING   like FRESH, but an ensemble's history has started to arrive (only reported, never stored)
+    LOST       the server's data was corrupt and has been set aside
+    ENROLLED   the server has everything that it has promised and acknowledged since its enrolment
 
-Discovery begins with one of these quorums, and only those that it names count:
+Discovery starts with one of three kinds of quorum, and only the servers in it count:
 
-    a quorum of enrolled servers
-    all voters, unless one has LOST what it had: no other disk knows more, so nothing that is anywhere is passed over
-    founding: a quorum of servers that are all fresh, once the others had some time to answer, and unless one of those
-        is of an ensemble already: then it has yet to let the new ones in
+1. A quorum of enrolled servers.
+2. All voters, unless one is LOST. No other disk has more data, so nothing is overlooked.
+3. Founding: a quorum of FRESH servers, after the others have had time to respond. This is ruled out if one of the
+   others already belongs to an ensemble, which must then admit the new servers.
 
-In the last two, every server that takes part is enrolled with the epoch's adoption: every voter has promised this
-epoch, so what was forgotten cannot matter any more. In the first, others are enrolled later: it must be sure by then
-that no leader of another epoch can go on with what they promised before they forgot it. That is so when a quorum of
-others holds something that was begun after the server had joined: it was there when the epoch was chosen that the
-quorum adopted, or something was proposed after its Join and committed. Any other server that would lead needs one of
-that quorum, finds that one's history more recent than its own, and gives up.
+In cases 2 and 3, every participant is enrolled when the epoch is adopted. Every voter has promised this epoch, so lost
+promises no longer matter.
 
-What remains: founding cannot tell an ensemble's first start, with a server that is slow, from one whose only server
-with data is down while all that are up are new or wiped. It then begins anew, says so, and gives the ensemble another
-id, so that nothing is mixed when the old server comes back.
+In case 1, the remaining servers are enrolled later, when no leader of another epoch can still use a promise that they
+have lost. That is the case once a quorum of other servers holds something that started after the server joined: an
+epoch chosen after its Join, or a txn proposed after its Join. Any other would-be leader needs a member of that quorum,
+finds that member's history more recent than its own, and gives up.
+
+One risk remains. Founding cannot distinguish a first start with one slow server from an ensemble whose only server with
+data is down, while all running servers are new or wiped. It then starts a new ensemble, logs that, and picks a new
+ensemble id, so that no data is mixed when the old server returns.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ FOUNDING: Final = "servers that are all new"
 
 
 def declared(enrolment: int, *, is_of_ensemble: bool, has_history: bool) -> int:
-    """What a server says of itself in its Join."""
+    """Return the enrolment state that a server reports in its Join."""
     return LEARNING if enrolment == FRESH and is_of_ensemble and has_history else enrolment
 
 
 def why_not(enrolments: Mapping[int, int]) -> str:
-    """The servers that take part without a vote, and why; empty if there are none."""
+    """Describe which participants cannot vote, and why. Return "" if all of them can."""
     reasons = {
         FRESH: "their data directories were empty",
         LEARNING: "they have not caught up with a leader yet",

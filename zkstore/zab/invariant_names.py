@@ -1,11 +1,10 @@
-"""The names of the invariants, each with its sentence. A server that finds one broken names it, and stops itself.
+"""The invariants of consensus, by name. A server that detects a violation reports the name and stops.
 
 I1 to I10 are the properties of Zab's published models: leadership, prefix consistency, integrity, agreement, total
-order, local and global primary order, primary integrity. The others are what disks, sessions, reconfigurations and
-restarts add. R2 to R17 are rules that each server keeps so that they hold.
+order, local and global primary order, and primary integrity. The other invariants cover disks, sessions,
+reconfigurations and restarts. R2 to R17 are rules that each server follows to uphold them.
 
-A single server can check few of them. In a simulated world `tools/harness/checkers` sees all of them and checks
-the rest.
+A single server can check only a few. In the simulator, `tools/harness/checkers` sees all servers and checks the rest.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""What agreement reads of the log. The server's log implements it, and the simulator's disk.
+"""The read interface that consensus needs from the log. The server's log and the simulator's disk implement it.
 
-A position is (zxid, crc) of a segment's end; (0, 0) is the beginning. The segments are a chain, so equal positions mean
-equal histories up to there. Only what is on disk is seen here; what is on its way there, `leading.broadcast` keeps.
+A position is the (zxid, CRC) at the end of a segment, and (0, 0) is the beginning. Segments are chained by CRC, so
+equal positions imply equal histories. This interface shows only what is on disk; `leading.broadcast` holds the segments
+in flight.
 """
 
 from __future__ import annotations
@@ -11,25 +12,24 @@ from typing import Protocol, TypeAlias
 from zkstore.wire.segment import Segment
 
 Point: TypeAlias = tuple[int, int]
-"""(zxid, crc) of the end of a segment."""
+"""A log position: the (zxid, CRC) at the end of a segment."""
 
 BEGINNING: Point = (0, 0)
 
 
 class SegmentChain(Protocol):
-    """The durable log: a chain of segments from `start` (not included: the checkpoint or the beginning) to `end`."""
+    """The durable log: a chain of segments after `start` (a checkpoint or the beginning), up to `end`."""
 
     @property
     def start(self) -> Point:
-        """Where the first segment that is held begins: the end of the one before it."""
+        """The position just before the first retained segment."""
 
     @property
     def end(self) -> Point:
-        """The end of the last segment; `start` if there is none."""
+        """The end of the last segment, or `start` if the log is empty."""
 
     def end_at_or_before(self, zxid: int) -> Point | None:
-        """The last end of a segment that is not after `zxid`, `start` included; None if `zxid` is before `start`."""
+        """Return the last segment end at or before `zxid`, counting `start`. Return None if `zxid` is before that."""
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """The segments after the one that ends at `after_zxid`, in order: at least one if there is any, then as many
-        as fit into `bytes_max`."""
+        """Return the segments after `after_zxid` in order, up to `bytes_max`, but at least one if any exists."""

@@ -1,14 +1,14 @@
-"""The members of the ensemble: the text of /zookeeper/config, and how it may be changed.
+"""The ensemble's membership, and its text form in /zookeeper/config.
 
     server.N=host:peerPort:electionPort[|host:peerPort:electionPort...][:role][;[clientHost:]clientPort][;secure part]
-    group.G=N:N...      the servers of a group      \\ hierarchical quorums, where there is any such line
-    weight.N=W          a server's weight, else 1   /
-    # ensembleVersion=N what its servers speak and write (`wire.versions`), if that is not the first version: a comment
-                        to the first release, which has to get past it in logs, and takes no line that it does not know
-    version=HEX         the zxid of the reconfiguration that made it, or the start of the ensemble's first epoch; 0 for
-                        the one a server started with
+    group.G=N:N...       the servers of a group; any group or weight line selects hierarchical quorums
+    weight.N=W           a server's weight, 1 by default
+    # ensembleVersion=N  the version that the servers speak and write (see `wire.versions`), unless it is the first.
+                         It is a comment because release 0.1.0 rejects unknown lines, and must be able to read the log.
+    version=HEX          the zxid of the reconfiguration that created it, or the start of the ensemble's first epoch;
+                         0 for a server's initial configuration
 
-Pure values: addresses are text here, names are resolved when they are dialled. Text is UTF-8 everywhere.
+These are pure values. Addresses are text, and names are resolved when they are dialled. All text is UTF-8.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from zkstore.wire.versions import FIRST
 from zkstore.zab.quorums import Grouped, Majority, Quorums
 
 SERVER_ID_MAX: Final = (1 << 63) - 1
-"""People number servers as they number machines. A session's id has room for the last byte only."""
+"""Operators often derive server ids from machine numbers. Only the last byte fits into a session id."""
 
 WEIGHT_MAX: Final = 1 << 31
-"""Far more than anybody weighs with; sums stay far from 64 bits, which other servers keep them in."""
+"""Far above any realistic weight, and low enough for sums to fit the 64 bits that other servers use."""
 
 _ENSEMBLE_VERSION: Final = "# ensembleVersion="
 _ENSEMBLE_VERSION_MAX: Final = 1 << 31
@@ -42,11 +42,11 @@ _OTHER_LIST: Final = re.compile(r"[0-9]+(?:[\s,;]+[0-9]+)+")
 _EXPECTED: Final = "give host:peerPort:electionPort[:role];[clientHost:]clientPort, as in zk1:2888:3888;2181"
 _OWN_NAMES: Final = frozenset({"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"})
 WILDCARDS: Final = frozenset({"0.0.0.0", "0:0:0:0:0:0:0:0"})
-"""Hosts that stand for all interfaces, as `Membership` has them."""
+"""The hosts that mean all interfaces, in the form that `Membership` stores."""
 
 
 class PeerAddress(NamedTuple):
-    """Where other servers reach a server. The election port is kept and printed, for others' tools; we use one port."""
+    """A server's address for its peers. zkstore uses one port, but keeps the election port for other tools."""
 
     host: str
     peer_port: int
@@ -67,7 +67,7 @@ class ClientAddress(NamedTuple):
 
 
 class Member(NamedTuple):
-    """One server. `addresses`, one or more, are sorted by host; clients' are None where nothing names them."""
+    """One server. It has at least one peer address, sorted by host. A client address is None if not configured."""
 
     server_id: int
     addresses: tuple[PeerAddress, ...]
@@ -77,7 +77,7 @@ class Member(NamedTuple):
 
     @property
     def spec(self) -> str:
-        """What follows `server.N=`, as ZooKeeper prints it."""
+        """The text after `server.N=`, as ZooKeeper prints it."""
         text = "|".join(map(str, self.addresses)) + (":participant" if self.is_voter else ":observer")
         if self.client or self.secure_client:
             text += f";{self.client or ''}"
@@ -88,14 +88,14 @@ class Member(NamedTuple):
 
 @dataclass(frozen=True)
 class Membership:
-    """A configuration, in one order whatever the text's was: equal ones are equal, and hash alike.
+    """A configuration in canonical order, so that equivalent ones compare and hash equal.
 
     Attributes:
-        members: sorted by id.
-        groups: as (group id, server ids), both sorted; empty where the majority decides.
-        weights: as (server id, weight), for every voter; empty where the majority decides.
-        version: zxid of the reconfiguration that made it, or the start of the first epoch.
-        ensemble_version: what all members speak, and the ensemble may write.
+        members: The servers, sorted by id.
+        groups: (group id, server ids), both sorted. Empty for majority quorums.
+        weights: (server id, weight) for every voter. Empty for majority quorums.
+        version: The zxid of the reconfiguration that created it, or the start of the first epoch.
+        ensemble_version: The protocol version that all members speak, and that the ensemble may write.
     """
 
     members: tuple[Member, ...]
@@ -104,7 +104,7 @@ class Membership:
     version: int = 0
     ensemble_version: int = FIRST
 
-    # --- asked all the time -----------------------------------------------------------------------
+    # --- frequent queries -------------------------------------------------------------------------
 
     @cached_property
     def voters(self) -> frozenset[int]:
@@ -113,7 +113,7 @@ class Membership:
 
     @cached_property
     def observers(self) -> frozenset[int]:
-        """Ids of the servers that only learn."""
+        """Ids of the servers that do not vote."""
         return frozenset(member.server_id for member in self.members if not member.is_voter)
 
     @cached_property
@@ -131,31 +131,31 @@ class Membership:
         return Grouped(groups, tuple((server_id, weights[server_id]) for server_id in sorted(self.voters)))
 
     def has_quorum(self, ids: Set[int]) -> bool:
-        """Whether these servers together may decide."""
+        """Return whether these servers form a quorum."""
         return self.quorums.has_quorum(ids)
 
     def weight(self, server_id: int) -> int:
-        """The server's weight; 0 means that it must not be elected."""
+        """Return the server's weight. A server of weight 0 must not be elected."""
         return self.quorums.weight(server_id)
 
     def has_same_members(self, other: Membership) -> bool:
-        """Whether nothing but the versions differs."""
+        """Return whether the two configurations differ only in their versions."""
         return replace(self, version=other.version, ensemble_version=other.ensemble_version) == other
 
     @cached_property
     def members_crc(self) -> int:
-        """The same for all that have the same members; never 0."""
+        """A checksum of the members, groups and weights. It is never 0."""
         return crc32("\n".join(self.lines()).encode()) or 1
 
     # --- text -------------------------------------------------------------------------------------
 
     def format(self) -> str:
-        """The text as ZooKeeper prints it in /zookeeper/config: no newline at the end."""
+        """Return the text of /zookeeper/config as ZooKeeper prints it, without a final newline."""
         reached = [f"{_ENSEMBLE_VERSION}{self.ensemble_version}"] if self.ensemble_version > FIRST else []
         return "\n".join([*self.lines(), *reached, f"version={self.version:x}"])
 
     def lines(self) -> Iterator[str]:
-        """The lines but for the versions'."""
+        """Yield the server, group and weight lines."""
         for member in self.members:
             yield f"server.{member.server_id}={member.spec}"
         for group_id, server_ids in self.groups:
@@ -164,14 +164,14 @@ class Membership:
             yield f"weight.{server_id}={weight}"
 
 
-# --- reading --------------------------------------------------------------------------------------
+# --- parsing --------------------------------------------------------------------------------------
 
 
 def parse(text: str | bytes, where: str = "configuration") -> Membership:
-    """Read what `Membership.format` writes: lines in any order, with spaces, empty lines and # comments.
+    """Parse the text that `Membership.format` writes. Line order, spaces, blank lines and # comments are ignored.
 
     Raises:
-        ConfigError: what is wrong, in which line of `where`, and what to write instead.
+        ConfigError: The message names the problem, the line of `where`, and what to write instead.
     """
     if isinstance(text, bytes):
         try:
@@ -182,7 +182,7 @@ def parse(text: str | bytes, where: str = "configuration") -> Membership:
 
 
 def parse_lines(lines: Iterable[str], where: str) -> Membership:
-    """As `parse`, line by line."""
+    """Like `parse`, for text that is already split into lines."""
     stripped = enumerate(map(str.strip, lines), 1)
     return parse_labelled(
         ((f"{where} line {number}", line) for number, line in stripped if _says_something(line)), where
@@ -194,7 +194,7 @@ def _says_something(line: str) -> bool:
 
 
 def parse_labelled(lines: Iterable[tuple[str, str]], where: str) -> Membership:
-    """As `parse`, lines that each come with a label for messages; none is empty or a comment."""
+    """Like `parse`, for (label, line) pairs without blank lines or comments. Errors name the label."""
     reading = _Reading()
     for label, line in lines:
         reading.take(label, line)
@@ -202,7 +202,7 @@ def parse_labelled(lines: Iterable[tuple[str, str]], where: str) -> Membership:
 
 
 def parse_member(server_id: int, spec: str, label: str) -> Member:
-    """What follows `server.N=`. Raises ConfigError that begins with `label`."""
+    """Parse the text after `server.N=`. Raises a ConfigError that starts with `label`."""
     if server_id > SERVER_ID_MAX:
         raise MemberIdRangeError(f"{label}: server ids go up to {SERVER_ID_MAX}; choose another one")
     peers, _, clients = spec.partition(";")
@@ -231,8 +231,10 @@ def parse_member(server_id: int, spec: str, label: str) -> Member:
 
 
 def checked(membership: Membership, where: str, labels: Mapping[int, str] | None = None) -> Membership:
-    """The same, if its parts fit each other. Raises ConfigError that begins with `where`, or with the label of the
-    server's line that is at fault alone."""
+    """Validate a membership as a whole, and return it with default weights filled in.
+
+    Raises a ConfigError that starts with `where`, or with a server's label if only that line is at fault.
+    """
     if not membership.voters:
         raise ConfigError(f"{where}: no server votes; name at least one participant (server.N=...)")
     _check_addresses(membership, where, labels or {})
@@ -268,7 +270,7 @@ def checked(membership: Membership, where: str, labels: Mapping[int, str] | None
 
 
 class _Reading:
-    """The lines read so far."""
+    """Accumulates the parsed lines of a configuration."""
 
     def __init__(self) -> None:
         self.members: dict[int, Member] = {}
@@ -276,10 +278,10 @@ class _Reading:
         self.weights: dict[int, int] = {}
         self.version: int | None = None
         self.ensemble_version = FIRST
-        self.labels: dict[int, str] = {}  # of the servers' lines
+        self.labels: dict[int, str] = {}  # by server id
 
     def take(self, label: str, line: str) -> None:
-        """One line that says something."""
+        """Parse one line that is neither blank nor an ordinary comment."""
         if line.startswith(_ENSEMBLE_VERSION):
             reached = line.removeprefix(_ENSEMBLE_VERSION)
             self.ensemble_version = max(FIRST, _number(reached, _ENSEMBLE_VERSION_MAX, f"{label}: ensembleVersion"))
@@ -303,14 +305,14 @@ class _Reading:
         elif kind == "group":
             if _OTHER_LIST.fullmatch(value):
                 raise ConfigError(f"{label}: group {value!r} needs colons between its servers, as in 1:2:3")
-            parts = value.rstrip(": ").split(":")  # Java leaves out what is empty at the end
+            parts = value.rstrip(": ").split(":")  # Java's split drops trailing empty parts.
             ids = [_number(part.strip(), SERVER_ID_MAX, f"{label}: group {value!r}") for part in parts]
             self.groups[index] = tuple(sorted(set(ids)))
         else:
             self.weights[index] = _number(value, WEIGHT_MAX, f"{label}: weight {value!r}")
 
     def membership(self) -> Membership:
-        """All lines together, not checked against each other."""
+        """Return the membership that the lines describe, without validating it."""
         return Membership(
             tuple(self.members[server_id] for server_id in sorted(self.members)),
             tuple(sorted(self.groups.items())),
@@ -341,7 +343,7 @@ def _port(text: str, spec: str, label: str) -> int:
 
 
 def _host(text: str, spec: str, label: str) -> str:
-    """Without brackets; an IPv6 address in full, as Java prints it, so that equal ones are equal."""
+    """Return a host without brackets. IPv6 addresses are expanded as Java prints them, so that they compare equal."""
     if not text.startswith("["):
         return text
     address, is_scoped, scope = text[1:-1].partition("%")
@@ -364,8 +366,10 @@ def _client_address(part: str, spec: str, label: str) -> ClientAddress | None:
 
 
 def _check_addresses(membership: Membership, where: str, labels: Mapping[int, str]) -> None:
-    """No two servers on one address. Those of clients say nothing about the machine where they are wildcards, nor where
-    they are its loopback, as behind a proxy that stands beside each server."""
+    """Raise ConfigError if two servers share an address.
+
+    Wildcard client addresses are exempt. So are loopback ones on separate machines, as behind a sidecar proxy.
+    """
     owner: dict[tuple[str, int], int] = {}
     for member in membership.members:
         for host, port in _claimed(member):
@@ -386,7 +390,7 @@ def _claimed(member: Member) -> Iterator[tuple[str, int]]:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a server line's host stands for whatever machine one is at."""
+    """Return whether a host is a loopback address or a name for one."""
     try:
         return ip_address(host.partition("%")[0]).is_loopback
     except ValueError:
@@ -394,5 +398,5 @@ def is_loopback(host: str) -> bool:
 
 
 def host_and_port(host: str, port: int) -> str:
-    """As people write it, an IPv6 address in brackets."""
+    """Return `host:port`, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,16 +1,16 @@
-"""Which counts for servers' addresses: a server's own `server.N` lines, or the members that were agreed on.
+"""Decides between a server's local configuration (its `server.N` lines) and the committed membership.
 
-An operator wrote the lines for this start, so they count at once for where servers are found: data that was copied,
-restored or moved must not call at the old place, where the ensemble that it comes from may live on. They do not decide
-which servers vote: a leader has that agreed on, once a quorum was started with the same lines.
+The operator wrote the local lines for this start, so their addresses apply at once. Data that was copied, restored or
+moved must not dial the old addresses, where the original ensemble may still be running. The lines do not decide who
+votes: a leader proposes that change once a quorum has been started with the same lines.
 
-They count until the ensemble has agreed on just these members. From then on they are a record of what was, and what is
-agreed on later counts.
+The local lines apply until the ensemble has committed exactly these members. After that, later reconfigurations take
+precedence.
 
-Lines may leave out so many voters that the rest are no quorum of what was agreed on: hosts are lost, or
-this is a copy with fewer servers. Nobody could ever agree on such a change. So the lines decide the voters, too, if
-none of the servers left out can be found (`Peer`). All voters that they name must take part in the beginning: the one
-that knows most is among them.
+The lines may omit so many voters that the rest are not a quorum of the committed membership, because hosts were lost or
+this is a copy with fewer servers. Such a change could never be committed. So if none of the omitted servers can be
+reached, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the first epoch,
+so that the most recent log is among them.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from zkstore.zab.membership import WILDCARDS, Member, Membership
 from zkstore.zab.wildcard_hosts import is_lost, with_addresses
 
 Addresses: TypeAlias = dict[int, list[tuple[str, int]]]
-"""Where servers are dialled: by id, hosts and ports in the order in which they are tried."""
+"""The (host, port) pairs to dial for each server id, in the order in which they are tried."""
 
 
 def are_settled(named: Membership, before: Membership, now: Membership, *, clients_decide: bool) -> bool:
-    """Whether lines that counted do not any more, as the members have become those of `now`.
+    """Return whether the local lines stop applying, now that the membership has changed to `now`.
 
-    `clients_decide`: clients may change the members, and whatever they did was said after the lines were written.
+    With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines.
     """
     if not now.version:
         return False
@@ -36,15 +36,15 @@ def are_settled(named: Membership, before: Membership, now: Membership, *, clien
 
 
 def is_elsewhere(named: Membership, agreed: Membership) -> bool:
-    """Whether the lines find no server where it was agreed to be: all have moved, or this is a copy."""
+    """Return whether every server's local address differs from its committed one, as after a move or a copy."""
     shared = agreed.by_id.keys() & named.by_id.keys()
     return all(agreed.by_id[one].addresses != named.by_id[one].addresses for one in shared)
 
 
 def addresses(named: Membership | None, agreed: Membership, pending: Membership | None) -> Addresses:
-    """Where this server dials the others; `named` are its lines if they count, else None.
+    """Return the addresses to dial. `named` is the local configuration if it applies, else None.
 
-    While some servers have moved, and not all know of it, both places are tried. 0.0.0.0 is none.
+    While only some servers have moved, both the old and the new address are tried. Wildcards are skipped.
     """
     sources = [named, pending, agreed]
     if named is not None and is_elsewhere(named, agreed):
@@ -62,7 +62,7 @@ def addresses(named: Membership | None, agreed: Membership, pending: Membership 
 
 
 def with_own_place(named: Membership, server_id: int, agreed: Membership) -> Membership:
-    """The lines with this server's own place as agreed on, if they do not say it and the others have not moved."""
+    """Fill in this server's committed address if its local line has no usable one, unless all servers have moved."""
     mine = agreed.by_id.get(server_id)
     if mine is None or not is_lost(named, server_id) or is_elsewhere(named, agreed):
         return named
@@ -70,6 +70,6 @@ def with_own_place(named: Membership, server_id: int, agreed: Membership) -> Mem
 
 
 def line_of(server_id: int, named: Membership | None, agreed: Membership) -> Member | None:
-    """A server's line as it counts for where it listens; None if it is in no line that counts."""
+    """Return the line that determines where a server listens, or None if there is none."""
     member = None if named is None else named.by_id.get(server_id)
     return member or agreed.by_id.get(server_id)

@@ -1,11 +1,11 @@
-"""One server's part in agreement: it looks for a leader, and then leads or follows, for as long as that holds.
+"""One server's consensus state machine, like ZooKeeper's QuorumPeer. It elects a leader, then leads or follows.
 
-    looking     wait until the disk has done all that was asked of it, then elect; the election is a hint
-    leading     `leading.leader.Leader`, for the server that the election named
-    following   `learning.learner.Learner`, for all others; observers, too
+    looking     wait until the disk queue is empty, then run an election
+    leading     `leading.leader.Leader`, on the elected server
+    following   `learning.learner.Learner`, on all other servers, including observers
 
-A role ends with whatever makes it doubtful, and the server looks again. Nothing of a role outlives it but what it put
-on the disk. Events go in as calls; after each, its owner takes `effects`.
+A role ends as soon as anything puts it in doubt, and the server starts looking again. Only what a role wrote to disk
+outlives it. Events are method calls, and the owner takes the `effects` after each one.
 """
 
 from __future__ import annotations
@@ -46,8 +46,11 @@ _RETRY_MS: Final = 50
 
 
 class LearnerStatus(NamedTuple):
-    """What a leader knows of one learner. One that is not enrolled may have forgotten what it promised (`enrolment`),
-    and does not count. `wish` as in its Join; `acks_ms` is how long it took to have each segment on disk."""
+    """A leader's view of one learner.
+
+    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `wish` comes from
+    its Join, and `acks_ms` holds its acknowledgement latencies.
+    """
 
     server_id: int
     link: int
@@ -61,12 +64,13 @@ class LearnerStatus(NamedTuple):
 
 
 class Peer:
-    """One server's election and its role after it. All calls are cheap, and none waits.
+    """One server's election and the role that follows it. All calls are cheap, and none blocks.
 
-    The owner sets `now_ms` (a clock that never goes back) before each call, and calls `tick` when `next_due_ms` says,
-    or every tenth of a tick. The state machine begins with the log's tail after `DurableState.committed_zxid` learned:
-    no effect tells it. Links that this server dials have negative numbers, counted down; those that `accepted` reports
-    must have positive ones, none of them twice.
+    The owner sets `now_ms` from a monotonic clock before each call. It calls `tick` at `next_due_ms`, or every tenth of
+    a tick. The state machine must start with the log after `DurableState.committed_zxid` already learned, because no
+    effect reports those segments.
+
+    Outgoing links get negative numbers, counting down. Links passed to `accepted` need unique positive numbers.
     """
 
     def __init__(
@@ -90,11 +94,11 @@ class Peer:
         self._first_choice: int | None = None
         self._gone: frozenset[int] = frozenset()
 
-    # --- what it knows ----------------------------------------------------------------------------
+    # --- state ------------------------------------------------------------------------------------
 
     @property
     def effects(self) -> list[Effect]:
-        """What is to be done, in order; the owner empties the list."""
+        """The pending effects, in order. The owner clears the list."""
         return self._core.effects
 
     @effects.setter
@@ -102,7 +106,7 @@ class Peer:
         self._core.effects = effects
 
     def take_effects(self) -> Sequence[Effect]:
-        """What is to be done, in order; `effects` is empty afterwards."""
+        """Remove and return the pending effects, in order."""
         effects = self._core.effects
         if not effects:
             return ()
@@ -111,7 +115,7 @@ class Peer:
 
     @property
     def now_ms(self) -> int:
-        """The time, as the owner has set it."""
+        """The current time, set by the owner."""
         return self._core.now_ms
 
     @now_ms.setter
@@ -120,7 +124,7 @@ class Peer:
 
     @property
     def znode_count(self) -> int:
-        """How large the tree is, as the owner has set it; it decides how learners catch up."""
+        """The size of the tree, set by the owner. It decides whether a learner gets txns or a snapshot."""
         return self._core.znode_count
 
     @znode_count.setter
@@ -129,7 +133,7 @@ class Peer:
 
     @property
     def abilities(self) -> Mapping[int, Ability]:
-        """The versions that the other servers speak, by their ids; the owner sets it."""
+        """The protocol versions of the other servers by id, set by the owner."""
         return self._core.abilities
 
     @abilities.setter
@@ -138,7 +142,7 @@ class Peer:
 
     @property
     def elders(self) -> Set[int]:
-        """Others that are of an ensemble already, as the owner has set it: while there are any, no new one begins."""
+        """The other servers that already belong to an ensemble, set by the owner. They prevent founding a new one."""
         return self._core.elders
 
     @elders.setter
@@ -147,7 +151,7 @@ class Peer:
 
     @property
     def role(self) -> int:
-        """messages.LEADING, FOLLOWING or OBSERVING once `Lead` or `Follow` was given; LOOKING otherwise."""
+        """LEADING, FOLLOWING or OBSERVING once `Lead` or `Follow` has been emitted, and LOOKING otherwise."""
         if not self._is_established:
             return LOOKING
         if self._leader is not None:
@@ -156,55 +160,55 @@ class Peer:
 
     @property
     def is_in_history(self) -> bool:
-        """Whether a leader is bringing this server in step: `config` may be the one of long ago."""
+        """Whether this server is catching up with a leader. Meanwhile `config` may be long out of date."""
         return self._learner is not None and self._learner.is_in_history
 
     @property
     def epoch(self) -> int:
-        """The present leader's epoch, as far as it is known; else the last one that was adopted."""
+        """The current leader's epoch if it is known, else the last adopted epoch."""
         role = self._leader or self._learner
         return role.epoch if role is not None and role.epoch else self._core.adopted_epoch
 
     @property
     def leader_id(self) -> int | None:
-        """The server that this one follows or wants to follow; its own id if it leads."""
+        """The server that this one follows or is trying to follow, or its own id if it leads."""
         if self._leader is not None:
             return self.settings.server_id
         return self._learner.leader if self._learner is not None else None
 
     @property
     def promised_epoch(self) -> int:
-        """The newest epoch that this server has promised to follow, as on disk."""
+        """The highest epoch that this server has durably promised to follow (ZooKeeper's acceptedEpoch)."""
         return self._core.promised_epoch
 
     @property
     def adopted_epoch(self) -> int:
-        """The epoch whose initial history this server has, as on disk."""
+        """The epoch whose initial history this server has on disk (ZooKeeper's currentEpoch)."""
         return self._core.adopted_epoch
 
     @property
     def ensemble_id(self) -> bytes | None:
-        """The ensemble that this server's data belongs to, as on disk; None if it has joined none."""
+        """The ensemble id on disk, or None if this server has not joined an ensemble."""
         return self._core.ensemble_id
 
     @property
     def is_enrolled(self) -> bool:
-        """Whether this server has a vote, if it is a voter; on disk."""
+        """Whether the disk records that this server may vote, provided that it is a voter."""
         return self._core.is_enrolled
 
     @property
     def has_lost_data(self) -> bool:
-        """Whether this server's data was damaged and set aside, and has not been replaced yet."""
+        """Whether this server's data was corrupt and set aside, and has not been replaced yet."""
         return self._core.enrolment == LOST
 
     @property
     def committed_zxid(self) -> int:
-        """The state machine was told of everything up to here."""
+        """The commit point that has been reported to the state machine."""
         return self._core.committed_zxid
 
     @property
     def logged_zxid(self) -> int:
-        """Everything up to here is in this server's log, on disk."""
+        """The end of the log on disk."""
         return self._core.durable[0]
 
     @property
@@ -214,27 +218,27 @@ class Peer:
 
     @property
     def pending_config(self) -> Membership | None:
-        """One that is in the log and not known to be committed."""
+        """The configuration that is logged but not known to be committed, if any."""
         return self._core.pending[1] if self._core.pending else None
 
     @property
     def demanded_version(self) -> int:
-        """What a server that joins has to speak: the ensemble's version, or the one that it is about to go over to."""
+        """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
         return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
 
     @property
     def wanted(self) -> Membership | None:
-        """The members that this server's lines name, as long as these count."""
+        """The members in the local configuration while that applies, else None."""
         return self._core.wanted
 
     @property
     def addresses(self) -> Addresses:
-        """Where this server dials the others."""
+        """The addresses at which this server dials its peers."""
         return own_lines.addresses(self.wanted, self.config, self.pending_config)
 
     @property
     def own_line(self) -> Member | None:
-        """What says where this server listens; None if it is no member."""
+        """The `server.N` line that determines where this server listens, or None if it is not a member."""
         return own_lines.line_of(self.settings.server_id, self.wanted, self.config)
 
     @property
@@ -244,7 +248,7 @@ class Peer:
 
     @property
     def only_reads(self) -> bool:
-        """Whether this server leads and can propose nothing, as its disk has no space for the epoch."""
+        """Whether this server leads but cannot propose, because its disk has no space to record the epoch."""
         return self._leader is not None and self._leader.only_reads
 
     @property
@@ -254,22 +258,22 @@ class Peer:
 
     @property
     def backlog_bytes(self) -> int:
-        """Asked of the disk and not done. While it is large, the owner should not read what learned from a leader."""
+        """The bytes queued for the disk. While this is large, the owner should stop reading from the leader."""
         return self._core.backlog_bytes
 
     @property
     def is_stopped(self) -> bool:
-        """Whether an invariant was broken: no call has any effect from then on."""
+        """Whether an invariant was violated. All calls are ignored from then on."""
         return self._core.is_stopped
 
     @property
     def takes_part(self) -> bool:
-        """Whether this server can have a leader: it is not about to stop, and its disk takes writes."""
+        """Whether this server takes part in consensus: it is not shutting down, and its disk accepts writes."""
         return self._is_disk_ok and not self._is_retired and not self._core.is_stopped
 
     @property
     def next_due_ms(self) -> int | None:
-        """When `tick` has something to do at the latest; None if nothing depends on time."""
+        """The latest time at which `tick` must be called, or None if no timer is running."""
         dues = [self._election.next_due_ms if self._is_electing else None]
         dues.append(self._retry_at_ms if self._is_looking and not self._is_electing else None)
         dues.append(self._leader.next_due_ms if self._leader is not None else None)
@@ -277,7 +281,7 @@ class Peer:
         return min((due for due in dues if due is not None), default=None)
 
     def learners(self) -> list[LearnerStatus]:
-        """The learners of this server, if it leads."""
+        """Return the status of each learner, or an empty list if this server does not lead."""
         if self._leader is None:
             return []
         return [
@@ -299,10 +303,10 @@ class Peer:
     def _is_looking(self) -> bool:
         return self._leader is None and self._learner is None
 
-    # --- the world's events -----------------------------------------------------------------------
+    # --- network, disk and clock events -----------------------------------------------------------
 
     def start(self) -> None:
-        """Begin. What was found on the disk is looked at first."""
+        """Validate the state read from disk, and start looking for a leader."""
         core = self._core
         self._is_started = True
         self._adrift_since_ms = core.now_ms
@@ -316,7 +320,7 @@ class Peer:
         self._go_on()
 
     def tick(self) -> None:
-        """Do what is due by `now_ms`."""
+        """Run the timers that are due at `now_ms`."""
         core = self._core
         if core.is_stopped or not self._is_started:
             return
@@ -335,13 +339,13 @@ class Peer:
         self._go_on()
 
     def found_at(self, addresses: tuple[PeerAddress, ...]) -> None:
-        """The others find this server there, and its own line does not say so."""
+        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
         self._core.found_at(addresses)
 
     def heard(self, vote: Vote) -> None:
-        """A vote has come in."""
+        """Process a vote from another server."""
         core = self._core
-        # A server that is between two roles says nothing: what it said last is not true any more.
+        # Between two roles the server does not reply, because its last vote is out of date.
         if core.is_stopped or not (self._is_electing or not self._is_looking):
             return
         wrong = self._election.heard(vote, core.now_ms)
@@ -354,13 +358,13 @@ class Peer:
         self._go_on()
 
     def dialled(self, link: int, server_id: int) -> None:
-        """A `Dial` has succeeded; `server_id` is the server that answered."""
+        """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
         if self._learner is not None and not self._core.is_stopped:
             self._learner.dialled(link, server_id)
             self._go_on()
 
     def accepted(self, link: int) -> None:
-        """Another server has dialled this one."""
+        """Report that another server has dialled this one."""
         core = self._core
         if core.is_stopped:
             return
@@ -369,14 +373,14 @@ class Peer:
         elif self._learner is not None:
             self._turn_away(link)
         elif len(self._waiting) < limits.WAITING_LINKS_MAX:
-            # Its election may have ended before this server's: it waits for this one to find out that it leads.
+            # The learner may have finished its election first. Keep the link until we know whether we lead.
             self._waiting[link] = (core.now_ms, None)
         else:
             core.hang_up(link, f"{limits.WAITING_LINKS_MAX} learners wait already")
         self._go_on()
 
     def received(self, link: int, message: LinkMessage) -> None:
-        """A message has come in on a link."""
+        """Process a message from a link."""
         core = self._core
         if core.is_stopped:
             return
@@ -394,13 +398,13 @@ class Peer:
         self._go_on()
 
     def brought(self, link: int, slices: RowSlices) -> None:
-        """The rows of a snapshot that has begun on the link: all of them, as this server has them in memory."""
+        """Supply, from memory, all rows of the snapshot that has begun on the link."""
         if self._learner is not None and not self._core.is_stopped:
             self._learner.brought(link, slices)
             self._go_on()
 
     def broke(self, link: int) -> None:
-        """A link is gone, or a `Dial` has failed."""
+        """Report that a link has broken, or that a `Dial` has failed."""
         if self._core.is_stopped:
             return
         self._waiting.pop(link, None)
@@ -411,7 +415,7 @@ class Peer:
         self._go_on()
 
     def done(self, effect: DiskEffect) -> None:
-        """The oldest disk effect that was asked for is on disk."""
+        """Report that the oldest outstanding disk effect is durable."""
         core = self._core
         if core.is_stopped:
             return
@@ -423,10 +427,10 @@ class Peer:
         self._go_on()
 
     def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """A disk effect has failed. Neither it nor any that was asked for after it is on disk, nor will be.
+        """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
 
-        The role ends: a server whose disk takes no writes neither leads, follows nor votes until `disk_ok`. One that
-        decides alone goes on when the disk is only full: each proposal tries it anew, once the epoch is on it.
+        The role ends, and the server does not lead, follow or vote until `disk_ok`. The exception is a sole voter whose
+        disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
         """
         core = self._core
         if core.is_stopped:
@@ -445,7 +449,7 @@ class Peer:
         self._go_on()
 
     def disk_ok(self) -> None:
-        """The disk takes writes again."""
+        """Report that the disk accepts writes again."""
         core = self._core
         if core.is_stopped or self._is_disk_ok:
             return
@@ -463,35 +467,35 @@ class Peer:
         self._go_on()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
-        """What `SendSnapshot` asked for has been sent in full: the tree at `zxid`, an end with that CRC."""
+        """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
         if self._leader is not None and not self._core.is_stopped:
             self._leader.snapshot_sent(link, zxid, crc)
             self._go_on()
 
-    # --- the state machine's ----------------------------------------------------------------------
+    # --- calls from the state machine -------------------------------------------------------------
 
     def config_logged(self, membership: Membership, zxid: int) -> None:
-        """A segment that was learned (or that lay in the log's tail at the start) is a reconfiguration.
+        """Report a reconfiguration in a learned segment, or in the log's tail at startup.
 
-        From now on, both configurations decide. Not to be called for what `propose` was given.
+        Quorums of both configurations are needed from now on. Do not call this for segments passed to `propose`.
         """
         self._core.config_logged(membership, zxid)
         self._go_on()
 
     def config_committed(self, membership: Membership) -> None:
-        """A reconfiguration was applied, or came with a snapshot."""
+        """Report a reconfiguration that was applied, or that arrived in a snapshot."""
         self._core.config_committed(membership)
         self._go_on()
 
     def propose(
         self, segment: Segment, claims: Mapping[int, Claims] | None = None, new_config: Membership | None = None
     ) -> None:
-        """Propose the next segment; only while `can_propose`.
+        """Propose the next segment. Call this only while `can_propose` is true.
 
         Args:
-            claims: by LINK, as `Relay` named it: tickets count per link, and one of an earlier link of the same server
-                must not be claimed on a later one.
-            new_config: the configuration that the segment's only txn makes, if it is a reconfiguration.
+            claims: The claims by link, as named in `Relay`, and not by server. Forwarding tickets are numbered per
+                link, so a ticket from a server's earlier link must not be claimed on a later one.
+            new_config: The resulting configuration, if the segment's only txn is a reconfiguration.
         """
         assert self._leader is not None, "only a leader proposes"
         self._leader.propose(segment, claims, new_config)
@@ -499,17 +503,17 @@ class Peer:
             self._go_on()
 
     def confirm(self) -> int:
-        """Ask a quorum whether this server still leads (R17): `Confirmed` with this ticket or a later one says so."""
+        """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
         assert self._leader is not None and self._leader.is_established, "only a leader is confirmed"
         ticket = self._leader.confirm()
         self._go_on()
         return ticket
 
     def hand_over(self, *, retires: bool = False) -> None:
-        """If this server leads, let another one lead. `Look` says when that is done.
+        """Transfer leadership if this server leads. A `Look` effect signals completion.
 
-        If it `retires`, an orderly stop is near: it takes part in no election after that. Others would count its vote,
-        and wait for a server that is gone.
+        Pass `retires` before a graceful shutdown. The server then stays out of elections, where the others would count
+        its vote and wait for it after it has gone.
         """
         self._is_retired = self._is_retired or retires
         if self._leader is not None and not self._core.is_stopped:
@@ -517,19 +521,19 @@ class Peer:
             self._go_on()
 
     def relay(self, link: int, message: LinkMessage) -> None:
-        """Send what the state machine has to say on a link that `Relay` or `Follow` named; dropped if it is gone."""
+        """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
         if self._leader is not None:
             self._leader.relay(link, message)
         elif self._learner is not None:
             self._learner.relay(link, message)
 
-    # --- from role to role ------------------------------------------------------------------------
+    # --- role changes -----------------------------------------------------------------------------
 
     def _go_on(self) -> None:
-        """Whatever follows from the event that was just dealt with."""
+        """Make the role changes that follow from the event just processed."""
         core = self._core
         if self._is_established and core.leaving is None and core.config_changes == self._config_changes:
-            # By far the most frequent case: nothing but votes to answer.
+            # This is by far the most common case. At most there are votes to send.
             if self._election.gossip:
                 self._pass_gossip()
             return
@@ -557,11 +561,14 @@ class Peer:
         self._pass_gossip()
 
     def _heed_lines(self) -> None:
-        """Begin anew with the members of this server's lines, if others are left out without whom nothing can be agreed
-        on: at once where the lines are of another place, else when none of those has been found for long."""
+        """Force the locally configured members if they omit voters without which no quorum is possible.
+
+        This happens at once if all addresses have changed. Otherwise the omitted voters must have been unreachable for
+        `init_ms`.
+        """
         core, wanted = self._core, self._core.wanted
         if self.is_in_history:
-            return  # Members named by past txns may be gone; the leader that sends them is here.
+            return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
         if not own_lines.is_elsewhere(wanted, core.config):
@@ -580,13 +587,13 @@ class Peer:
         self._election.gossip.clear()
 
     def _elect(self) -> None:
-        """The disk is idle: the log on it is what this server stands for."""
+        """Start an election. The disk is idle, so the vote describes the durable log."""
         core = self._core
         epoch = epoch_of(core.durable[0])
         if epoch > core.promised_epoch:
             core.stop("I2", core.durable[0], f"the log is of epoch {epoch}, but only {core.promised_epoch} is promised")
         elif epoch > core.adopted_epoch:
-            # A synchronisation broke off. What it brought was in order, so it is a beginning of that epoch's history.
+            # A synchronisation was interrupted. Its segments came in order, so they are a prefix of that epoch.
             core.adopt(epoch)
         else:
             self._is_electing = True
@@ -595,7 +602,7 @@ class Peer:
             )
 
     def _epoch_alone(self) -> int:
-        """In which a server alone leads: 0 while nothing knows of epochs, and the zxids of that one last."""
+        """Return the epoch for a standalone server: 0 until the data has had an epoch or its zxids have run out."""
         core = self._core
         needs_none = core.promised_epoch == 0 and core.ensemble_id is None and not self._has_left_epoch_0
         return 0 if needs_none else core.promised_epoch + 1
@@ -618,7 +625,7 @@ class Peer:
                     self._leader.received(link, join)
         else:
             core.note(f"server {leader} is to lead: {reason}")
-            # A tick is enough, but not where machines are overloaded: then it must not be the same again and again.
+            # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
             dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.init_ms)
             self._learner = Learner(core, leader, self._next_link, dial_ms)
             self._learner.begin()
@@ -626,7 +633,7 @@ class Peer:
                 self._turn_away(link)
 
     def _turn_away(self, link: int) -> None:
-        """Refuse a learner that wants to follow this server, which follows another."""
+        """Refuse a learner, because this server follows another leader."""
         reason = f"server {self.settings.server_id} follows server {self.leader_id}"
         self._core.send(link, Refusal(REFUSAL, reason))
         self._core.hang_up(link, reason)
@@ -646,7 +653,7 @@ class Peer:
             self._learner.end()
         if not self._is_looking:
             core.effects.append(Look(reason))
-            # The first failure costs no time; one after the other, as with a leader that refuses us, more each.
+            # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
             self._failures = 0 if self._is_established else self._failures + 1
             pause_ms = _RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
             self._retry_at_ms = core.now_ms + min(pause_ms, self.settings.tick_ms)

@@ -1,7 +1,7 @@
-"""Quorums: which sets of servers may decide. Pure values without names or addresses; `membership` makes them.
+"""Quorum systems: which sets of servers may decide. `membership` builds them from a configuration.
 
-The rule that everything rests on: any two quorums of one configuration intersect, and any two of two consecutive
-configurations do, because between them a `Joint` decides.
+Safety depends on any two quorums of one configuration intersecting. The same holds across consecutive configurations,
+because a `Joint` quorum decides during the change.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from typing import Protocol
 
 
 class Quorums(Protocol):
-    """A quorum system over server ids. Ids that have no say in it never count."""
+    """A quorum system over server ids, like ZooKeeper's QuorumVerifier. Ids of non-voters are ignored."""
 
     @property
     def voters(self) -> frozenset[int]:
-        """The servers that may vote, also those with weight zero."""
+        """The servers that may vote, including those of weight 0."""
 
     def has_quorum(self, ids: Set[int]) -> bool:
-        """Whether these servers together may decide."""
+        """Return whether these servers form a quorum."""
 
     def weight(self, server_id: int) -> int:
-        """The server's weight; 0 means that it must not be elected."""
+        """Return the server's weight. A server of weight 0 must not be elected."""
 
 
 @dataclass(frozen=True)
 class Majority:
-    """More than half of the voters, each with the same say."""
+    """A quorum is more than half of the voters, all of equal weight."""
 
     voters: frozenset[int]
 
@@ -40,9 +40,10 @@ class Majority:
 
 @dataclass(frozen=True)
 class Grouped:
-    """ZooKeeper's hierarchical quorums: more than half of the weight in more than half of the groups that weigh at all.
+    """ZooKeeper's hierarchical quorums: more than half of the weight in more than half of the groups.
 
-    `groups` are disjoint sets of voters; `weights` as (server id, weight), one for each of them.
+    Groups of weight 0 are ignored. `groups` are disjoint sets of voters, and `weights` has a (server id, weight) for
+    each voter.
     """
 
     groups: tuple[frozenset[int], ...]
@@ -53,7 +54,7 @@ class Grouped:
     def __post_init__(self) -> None:
         weight_of = dict(self.weights)
         totals = [(group, sum(weight_of[server_id] for server_id in group)) for group in self.groups]
-        # Looked up at every acknowledgement: worth keeping beside the fields that make the value.
+        # Precomputed, because every acknowledgement needs them.
         object.__setattr__(self, "_weight_of", weight_of)
         object.__setattr__(self, "_totals", tuple((group, total) for group, total in totals if total))
 
@@ -71,7 +72,7 @@ class Grouped:
 
 @dataclass(frozen=True)
 class Joint:
-    """A quorum of the old configuration and one of the new: what decides while a change is not committed yet."""
+    """A quorum of both the old and the new configuration, required while a reconfiguration is uncommitted."""
 
     old: Quorums
     new: Quorums
@@ -88,7 +89,7 @@ class Joint:
 
 
 def agreed_point(quorums: Quorums, points: Mapping[int, int]) -> int | None:
-    """The largest point that a quorum has reached, where `points` says how far each server came; None without one."""
+    """Return the highest point that a quorum has reached, given each server's point, or None without a quorum."""
     reached: set[int] = set()
     for server_id in sorted(points, key=points.__getitem__, reverse=True):
         reached.add(server_id)

@@ -1,7 +1,7 @@
-"""Changes of the membership: what a reconfig request asks for, and whether that makes sense.
+"""Parses and validates reconfig requests, and computes the resulting membership.
 
-What depends on the moment (another change is pending, no quorum of the new configuration is in step, the version that
-the request names) is the leader's to check; here is what the text itself says.
+Only the request's text is checked here. The leader checks what depends on its state: a pending change, a synced quorum
+of the new configuration, and the version that the request names.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from zkstore.zab.membership import Member, Membership, checked, parse_lines, par
 _BULK = "new members"
 _JOINING = "joining servers"
 _LEAVING = "leaving servers"
-_DIGITS_MAX = 99  # longer ones of its digits Python refuses to read
+_DIGITS_MAX = 99  # Python refuses to convert very long digit strings.
 
 
 def changed(
     current: Membership, joining: str | None, leaving: str | None, *, version: int, voters_min: int = 2
 ) -> Membership:
-    """The incremental change: `leaving` (ids) go, then `joining` (`server.N=...`) come or replace their old entry.
+    """Apply an incremental change: remove the ids in `leaving`, then add or replace the lines in `joining`.
 
-    Both are separated by commas; an id that leaves and is no member is passed over, as ZooKeeper does.
+    Both lists are comma-separated. As in ZooKeeper, a leaving id that is not a member is ignored.
 
     Raises:
-        ConfigError: what is wrong with the request, or with the membership it would make.
-        MemberIdError: an id that is no number.
+        ConfigError: The request or the resulting membership is invalid.
+        MemberIdError: An id is not a number.
     """
     if current.groups:
         raise ConfigError(
@@ -44,10 +44,10 @@ def changed(
 
 
 def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membership:
-    """The bulk change: the lines of a whole configuration, separated by commas or newlines; a version line is ignored.
+    """Apply a bulk change: a whole configuration, separated by commas or newlines. A version line is ignored.
 
     Raises:
-        ConfigError: what is wrong with which of the lines, or with the membership they make.
+        ConfigError: A line or the resulting membership is invalid.
     """
     parts = [part for line in new_members.split("\n") for part in line.split(",")]
     return _workable(replace(parse_lines(parts, _BULK), version=version), _BULK, voters_min)
@@ -70,7 +70,7 @@ def _joining_members(joining: str | None) -> list[Member]:
             raise ConfigError(
                 f"{_JOINING}: {part!r} is not a server line; give server.N=host:peerPort:electionPort;clientPort"
             )
-        # ZooKeeper's clients write `server.N`; the server has always taken the bare number, too.
+        # ZooKeeper's clients write `server.N`, but its server also accepts the bare number.
         number = key.rpartition(".")[2]
         if not _is_id(number):
             raise MemberIdError(f"{_JOINING}: {key!r:.60} does not end in a server id; give server.N=...")
@@ -84,7 +84,7 @@ def _joining_members(joining: str | None) -> list[Member]:
 
 
 def _is_id(text: str) -> bool:
-    """Whether it is a number. One of thousands of digits is none that Python reads."""
+    """Return whether the text is a decimal number that is short enough for Python to convert."""
     return text.isascii() and text.isdigit() and len(text) <= _DIGITS_MAX
 
 
@@ -93,7 +93,7 @@ def _parts(text: str | None) -> list[str]:
 
 
 def _workable(membership: Membership, where: str, voters_min: int) -> Membership:
-    """The same, if enough servers vote and all can greet each other: a greeting names its sender's hosts."""
+    """Validate and return a membership. It needs enough voters, and hosts that fit into the peer handshake."""
     for member in membership.members:
         longest = max(len(address.host.encode()) for address in member.addresses)
         if longest > limits.PEER_HOST_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""A peer's settings, and the state that it reads from its disk at the start."""
+"""A peer's settings, and the state that it reads from disk at startup."""
 
 from __future__ import annotations
 
@@ -15,30 +15,30 @@ SYNC_LIMIT_TICKS: Final = 5
 """Defaults of initLimit and syncLimit, as in Apache's sample configuration."""
 
 FOUNDING_TICKS: Final = 2
-"""Long enough for servers that are started together, and short enough if you start only two of three."""
+"""Long enough for servers that start together, and short enough if only two of three are started."""
 
 
 class PeerSettings(NamedTuple):
-    """Durations in milliseconds, sizes in bytes.
+    """The settings of one peer. Durations are in milliseconds and sizes in bytes.
 
     Attributes:
-        server_id: this server's own.
-        is_alone: this server is of no ensemble, and nobody ever joins it: it leads at once.
-        fresh_ensemble_id: 16 random bytes; becomes the ensemble's id if this server leads first of all.
-        tick_ms: the unit of the two limits.
-        init_limit: ticks that discovery may take.
-        sync_limit: ticks after which a silent server counts as gone.
-        window_bytes: segments sent to one learner and not acknowledged. It covers a fast network's delay times its
-            rate; a slower learner is fed from the log.
-        founding_ticks: how long a quorum of servers that are all new waits for the others before it begins.
-        in_flight_bytes_max, in_flight_segments_max: proposed and not yet committed and on the leader's disk; beyond it
-            `Peer.can_propose` is False.
-        election: its timings.
-        wanted: the members that this server's lines name, where those are to count (`own_lines`): a leader puts them to
-            the vote once a quorum wants the same. None where they do not.
-        reconfig_enabled: clients may change the members, too.
-        ability: which versions this server speaks, and whether it holds the ensemble where it is.
-        epoch_counter_max: the counter at which a leader asks for a new epoch; what is already numbered fits after it.
+        server_id: This server's id.
+        is_alone: Whether the server is standalone. It then leads at once and never has learners.
+        fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
+        tick_ms: The unit of the two limits.
+        init_limit: The ticks that discovery may take.
+        sync_limit: The ticks after which a silent server counts as gone.
+        window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
+            product. A slower learner is served from the log.
+        founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
+        in_flight_bytes_max, in_flight_segments_max: The limits for proposals that are not yet committed and on the
+            leader's disk. Beyond them, `Peer.can_propose` is False.
+        election: The timing of elections.
+        wanted: The members in the local configuration if that applies (see `local_config`), else None. A leader
+            proposes them once a quorum has the same ones.
+        reconfig_enabled: Whether clients may change the membership.
+        ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
+        epoch_counter_max: The zxid counter at which a leader starts a new epoch. It leaves room for pending txns.
     """
 
     server_id: int
@@ -64,7 +64,7 @@ class PeerSettings(NamedTuple):
 
     @property
     def founding_ms(self) -> int:
-        """How long a quorum of new servers waits for the others; it has to be done within `init_ms`."""
+        """How long a quorum of new servers waits for the others. Founding must complete within `init_ms`."""
         return min(self.founding_ticks * self.tick_ms, self.init_ms // 2)
 
     @property
@@ -74,15 +74,15 @@ class PeerSettings(NamedTuple):
 
 
 class DurableState(NamedTuple):
-    """What lies on the disk when a server starts.
+    """The consensus state on disk when a server starts.
 
     Attributes:
-        promised_epoch: no leader of a lower epoch is followed.
-        adopted_epoch: the last epoch whose leader's history was taken over.
-        last_zxid, last_crc: the end of the log.
-        committed_zxid: what is known to be committed: the newest digest that a segment names, or the checkpoint.
-        ensemble_id: None where none was agreed on.
-        enrolment: FRESH, LOST or ENROLLED of `wire.messages`, as it lies on disk.
+        promised_epoch: The server follows no leader of a lower epoch.
+        adopted_epoch: The last epoch whose leader's history it adopted.
+        last_zxid, last_crc: The end of the log.
+        committed_zxid: The known commit point: the newest digest zxid in a segment, or the checkpoint's zxid.
+        ensemble_id: The ensemble's id, or None if the server has not joined one.
+        enrolment: FRESH, LOST or ENROLLED from `wire.messages`.
     """
 
     promised_epoch: int = 0

@@ -1,8 +1,7 @@
-"""Server lines whose hosts say nothing to other machines: 0.0.0.0, which means every address, and this
-machine's name for itself.
+"""Handles `server.N` lines whose host is useless to other machines: the wildcard 0.0.0.0, or a loopback name.
 
-People write so into a server's own line, for it to listen everywhere; each server then has lines of its own. Where the
-others find that server they know by their lines, and tell it.
+Operators put such a host in a server's own line so that it listens on all interfaces. Each server then has different
+lines. The peers know the server's real address from their own lines, and report it to that server.
 """
 
 from __future__ import annotations
@@ -17,17 +16,17 @@ _LOOPBACK: Final = "127.0.0.1"
 
 
 def is_place(host: str) -> bool:
-    """Whether another machine could find anybody there."""
+    """Return whether other machines could reach a server at this host."""
     return host not in WILDCARDS and not is_loopback(host)
 
 
 def names_place(line: Member) -> bool:
-    """Whether another machine could find that server by its line."""
+    """Return whether the line has an address that other machines could reach."""
     return any(is_place(address.host) for address in line.addresses)
 
 
 def on_one_machine(named: Membership) -> Membership:
-    """The same; where no line of several names a place, all are at this machine, and 0.0.0.0 is found there."""
+    """Replace wildcards with 127.0.0.1 if there are several members and none has a routable address."""
     if len(named.members) == 1 or any(map(names_place, named.members)):
         return named
     for member in named.members:
@@ -39,7 +38,7 @@ def on_one_machine(named: Membership) -> Membership:
 
 
 def is_lost(named: Membership, server_id: int) -> bool:
-    """Whether that server's line does not say where others find it, though they are elsewhere."""
+    """Return whether a server's line fails to say where servers on other machines reach it."""
     line = named.by_id[server_id]
     if all(is_place(address.host) for address in line.addresses):
         return False
@@ -47,7 +46,7 @@ def is_lost(named: Membership, server_id: int) -> bool:
 
 
 def with_addresses(named: Membership, server_id: int, addresses: tuple[PeerAddress, ...]) -> Membership:
-    """The same, with other addresses of one server."""
+    """Return the membership with one server's addresses replaced."""
     return replace(
         named,
         members=tuple(
@@ -58,7 +57,7 @@ def with_addresses(named: Membership, server_id: int, addresses: tuple[PeerAddre
 
 
 def addresses_in(text: str) -> tuple[PeerAddress, ...]:
-    """What another server says of where it finds this one; empty if that makes no sense, or names no place."""
+    """Parse the addresses at which a peer says it reaches this server. Invalid or unroutable ones are dropped."""
     try:
         addresses = parse_member(0, text, "").addresses
     except ConfigError:

@@ -1,5 +1,5 @@
-"""The leader's side of an epoch, from the wish to lead to its end.
+"""The leader's side of an epoch, from its election to the end of its leadership.
 
-Read in this order: `leader`, the role; `discovery`, `synchronisation` and `broadcast`, Zab's phases 1 to 3; `handle`,
-what is known of one learner; `pulse`, which learners are alive.
+Start with `leader`. Zab's phases 1 to 3 are in `discovery`, `synchronisation` and `broadcast`. `learner_handler` holds
+the state for one learner, and `heartbeats` tracks which learners are alive.
 """

@@ -1,8 +1,8 @@
-"""What a leader has proposed in its epoch, which servers have it on disk, and how far it is committed (Zab's phase 3).
+"""Broadcast (Zab's phase 3): tracks the leader's proposals, their acknowledgements and the commit point.
 
-A segment is committed once a quorum of voters has acknowledged it; acknowledgements are cumulative, and the leader's
-own counts when its own disk has it. From a pending reconfiguration on, old and new configuration must both agree.
-A server alone goes the same way: its quorum is itself.
+A segment is committed once a quorum of voters has acknowledged it. Acknowledgements are cumulative, and the leader's
+own counts once its disk has the segment. From a pending reconfiguration on, quorums of both the old and the new
+configuration are needed. A standalone server uses the same code, with itself as the quorum.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from zkstore.zab.quorums import agreed_point
 
 
 class Broadcast:
-    """The segments in flight: proposed, and not yet both committed and on the leader's own disk.
+    """The segments in flight: proposed, but not yet both committed and on the leader's disk.
 
     Attributes:
-        acked: server id to the zxid up to which it has everything on disk.
-        in_flight: the segments, oldest first.
-        in_flight_bytes: of all segments in flight.
+        acked: For each server id, the zxid up to which that server has everything on disk.
+        in_flight: The segments, oldest first.
+        in_flight_bytes: Their total size.
     """
 
     def __init__(self, core: Core) -> None:
@@ -49,18 +49,18 @@ class Broadcast:
 
     @property
     def is_epoch_full(self) -> bool:
-        """Whether the epoch has no zxids left. The history may well end with the last ones of the epoch before."""
+        """Whether the epoch has run out of zxids. A high counter left by the previous epoch does not count."""
         zxid = self._core.end[0]
         is_own = not self._epoch or epoch_of(zxid) == self._epoch
         return is_own and counter_of(zxid) >= self._core.settings.epoch_counter_max
 
     def begin(self, epoch: int) -> None:
-        """The epoch is established; 0 for a server alone."""
+        """Start broadcasting in an established epoch, which is 0 for a standalone server."""
         self._epoch = epoch
         self.acked[self._core.server_id] = self._core.durable[0]
 
     def propose(self, segment: Segment, new_config: Membership | None) -> None:
-        """Put a segment after the log's end; `new_config` is what it makes of the members, if it does."""
+        """Append a segment to the log. If it is a reconfiguration, `new_config` is the resulting membership."""
         core, epoch = self._core, self._epoch
         assert (segment.prev_zxid, segment.prev_crc) == core.end, "a proposal follows the one before"
         first = core.end[0] + 1 if not epoch or epoch_of(core.end[0]) == epoch else make(epoch, 1)
@@ -79,30 +79,30 @@ class Broadcast:
         self.in_flight_bytes += len(segment.data)
 
     def count(self, handle: Handle) -> None:
-        """What a learner has on disk counts once it has adopted the epoch, and has a vote."""
+        """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote."""
         if handle.has_adopted and handle.has_vote:
             before = self.acked.get(handle.server_id, 0)
             self.acked[handle.server_id] = max(before, handle.acked_zxid)
 
     def clear(self) -> None:
-        """Forget all segments in flight: they are lost."""
+        """Discard all segments in flight, because they are lost."""
         self.in_flight.clear()
         self._by_prev_zxid.clear()
         self.in_flight_bytes = 0
 
     def after(self, zxid: int) -> Segment | None:
-        """The segment in flight that follows the one that ends there."""
+        """Return the in-flight segment that follows the one ending at `zxid`, if any."""
         return self._by_prev_zxid.get(zxid)
 
     def end_at_or_before(self, zxid: int) -> Point | None:
-        """The last end of a segment in flight that is not after `zxid`."""
+        """Return the last end of an in-flight segment at or before `zxid`, if any."""
         for segment in reversed(self.in_flight):
             if segment.last_zxid <= zxid:
                 return segment.last_zxid, segment.crc
         return None
 
     def agreed_zxid(self) -> int:
-        """Up to where, at most, a quorum has everything on disk; 0 if that cannot be said."""
+        """Return the highest zxid up to which a quorum has everything on disk, or 0 if there is none."""
         core = self._core
         if core.pending is None:
             config = core.config
@@ -114,14 +114,14 @@ class Broadcast:
         if old < zxid:
             return old
         both = min(old, self._agreed(pending))
-        # Before the reconfiguration, the old configuration decides alone; it stands alone in its segment.
+        # Txns before the reconfiguration need only the old quorum. A reconfiguration has its own segment.
         return both if both >= zxid else zxid - 1
 
     def _agreed(self, config: Membership) -> int:
         return agreed_point(config.quorums, self.acked) or 0
 
     def commit(self) -> None:
-        """Commit what a quorum has; a configuration that comes into force by that may commit more."""
+        """Commit what a quorum has acknowledged. Repeat if that activates a new configuration."""
         core = self._core
         zxid = self.committed_end()
         while zxid is not None:
@@ -131,7 +131,7 @@ class Broadcast:
         self.trim()
 
     def committed_end(self) -> int | None:
-        """The last end of a segment in flight that is agreed on; None if no more is than was known."""
+        """Return the last end of an in-flight segment that a quorum has, or None if the commit point cannot advance."""
         if self._core.known_committed == self._core.end[0]:
             return None
         agreed, end = self.agreed_zxid(), 0
@@ -142,7 +142,7 @@ class Broadcast:
         return end if end > self._core.known_committed else None
 
     def trim(self) -> None:
-        """Forget what is committed and on this server's disk: the history has it."""
+        """Drop the segments that are committed and on this server's disk. They can be read from the log."""
         core, in_flight = self._core, self.in_flight
         while in_flight and (zxid := in_flight[0].last_zxid) <= core.known_committed and zxid <= core.durable[0]:
             segment = in_flight.popleft()

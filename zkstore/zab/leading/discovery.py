@@ -1,13 +1,12 @@
-"""The leader's side of discovery (Zab's phase 1): find an epoch that a quorum promises, and see that nobody in that
-quorum has a more recent history.
+"""Discovery (Zab's phase 1): the leader gets a quorum to promise a new epoch, and checks that its history is newest.
 
-    GATHERING    learners join; a quorum makes the epoch: one above all that it has promised
-    PROMISING    that epoch goes on this disk
-    ASKING       NewEpoch was sent; a quorum of EpochAcks ends it
-    ADOPTING     the epoch is adopted on this disk; its initial history is the log as it is now
+    GATHERING    learners join; with a quorum, the new epoch is the highest promised one plus 1
+    PROMISING    the leader writes its own promise to disk
+    ASKING       NewEpoch was sent; the phase ends with EpochAcks from a quorum
+    ADOPTING     the leader adopts the epoch on disk; its current log is the initial history
 
-An epoch that a learner had promised before may have been promised to another leader, so that learner does not count.
-Nor does one that may have forgotten what it promised: `enrolment` says when a server counts.
+A learner that had already promised this epoch does not count, because it may have promised it to another leader.
+Neither does a learner that may have lost its promises; see `enrolment`.
 """
 
 from __future__ import annotations
@@ -28,10 +27,12 @@ ADOPTING: Final = 3
 
 
 class Discovery:
-    """Attributes:
-    epoch: 0 until it is chosen.
-    phase: one of the above.
-    kind: the quorum that takes part, QUORUM, EVERYBODY or FOUNDING of `enrolment`; None until the epoch is chosen.
+    """The leader's state during discovery.
+
+    Attributes:
+        epoch: The new epoch, or 0 until it is chosen.
+        phase: One of the phases above.
+        kind: The kind of quorum: QUORUM, EVERYBODY or FOUNDING from `enrolment`. None until the epoch is chosen.
     """
 
     def __init__(self, core: Core, handles: dict[int, Handle]) -> None:
@@ -44,10 +45,10 @@ class Discovery:
         self._ensemble_id = b""
         self._needed: set[int] = set()
         self._acks: set[int] = set()
-        self._took_part: dict[int, int] = {}  # for the log alone
+        self._took_part: dict[int, int] = {}  # only for diagnostics
 
     def gather(self) -> None:
-        """Choose the epoch if a quorum has joined. To be called for each learner."""
+        """Choose the epoch if a quorum has joined. Call this whenever a learner joins."""
         core = self._core
         if self.phase != GATHERING:
             return
@@ -71,7 +72,7 @@ class Discovery:
             core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.phase = PROMISING
-        # The id goes with the promise like a ballot's value: the one of the highest promise is kept.
+        # As with a ballot's value in Paxos, the ensemble id that came with the highest promise wins.
         known = [(core.promised_epoch, core.ensemble_id or b"")]
         if core.adopted_epoch == 0 or core.ensemble_id is None:
             known += [(join.promised_epoch, join.ensemble_id) for join in joins]
@@ -82,7 +83,7 @@ class Discovery:
         core.promise(self.epoch)
 
     def tick(self) -> None:
-        """Time has passed: a quorum may do now that had to wait, or it has been too long."""
+        """Check whether a founding quorum has waited long enough, and give up after `init_ms`."""
         core = self._core
         if core.now_ms - self._since_ms < core.settings.init_ms:
             self.gather()
@@ -91,7 +92,7 @@ class Discovery:
         core.leave("; ".join(filter(None, [reason, self._obstacle()])))
 
     def _kind(self) -> str | None:
-        """Which kind of quorum has joined; None for none yet."""
+        """Return the kind of quorum that has joined, or None if there is none yet."""
         core, enrolments = self._core, self._enrolments()
         if core.has_quorum({server_id for server_id, known in enrolments.items() if known == ENROLLED}):
             return QUORUM
@@ -104,7 +105,7 @@ class Discovery:
         return None
 
     def _enrolments(self) -> dict[int, int]:
-        """What the voters that take part say of themselves."""
+        """Return the enrolment state that each participating voter reports."""
         core = self._core
         joined = [(handle.server_id, handle.join) for handle in self._handles.values()]
         enrolments = {server_id: join.enrolment for server_id, join in joined if join and core.is_voter(server_id)}
@@ -113,9 +114,9 @@ class Discovery:
         return enrolments
 
     def _obstacle(self) -> str:
-        """For the log: the servers that take part and do not count; empty if there are none.
+        """Describe the participants that do not count, for the diagnostic log. Return "" if there are none.
 
-        A server that gave up a moment before is named as well, because its patience ends with this server's.
+        Servers that have just left are included, because their timeout expires at about the same time as ours.
         """
         took_part = {**self._took_part, **self._enrolments()}
         if set(took_part.values()) == {FRESH} and self._core.elders:
@@ -124,7 +125,7 @@ class Discovery:
         return enrolment.why_not(took_part)
 
     def objection(self, join: Join) -> str | None:
-        """Why a server cannot learn from this one, whatever the epoch; None if it can."""
+        """Return why a server cannot follow this leader in any epoch, or None if it can."""
         core = self._core
         spoken = core.settings.ability.versions
         if not spoken.least <= join.version <= spoken.most:
@@ -136,7 +137,7 @@ class Discovery:
         return None
 
     def needs(self, server_id: int) -> bool:
-        """Whether the epoch was chosen with that server, which had a vote for that reason alone."""
+        """Return whether the epoch was chosen with this server, which may vote only for that reason."""
         return server_id in self._needed
 
     @property
@@ -145,9 +146,9 @@ class Discovery:
         return self._core.is_enrolled or self.kind != QUORUM
 
     def ask(self, handle: Handle) -> str | None:
-        """Tell a learner the epoch, if it is on this disk, and the learner's promise allows it.
+        """Send NewEpoch to a learner, if the epoch is on our disk and the learner's promise allows it.
 
-        Returns why the learner cannot be served, or None.
+        Return the reason to close the link, or None.
         """
         core, join = self._core, handle.join
         assert join is not None, "a learner joins first"
@@ -156,7 +157,7 @@ class Discovery:
             if not core.is_member(join.server_id):
                 core.send(handle.link, Refusal(REFUSAL, reason))
                 return reason
-            # It could never follow this epoch, so there has to be another.
+            # This member can never follow our epoch, so a new one is needed.
             core.leave(reason)
         elif self.phase >= ASKING:
             handle.stage = ASKED
@@ -165,7 +166,7 @@ class Discovery:
         return None
 
     def promised(self) -> None:
-        """The promise of the new epoch is on this server's disk."""
+        """Send NewEpoch to the learners, now that our own promise is on disk."""
         self.phase = ASKING
         if self.has_own_vote:
             self._acks.add(self._core.server_id)
@@ -175,20 +176,20 @@ class Discovery:
         self._count()
 
     def resume(self) -> None:
-        """Go on where the disk had no space for the promise, or for the epoch's adoption."""
+        """Retry after the disk had no space for the promise or for the epoch's adoption."""
         if self._core.promised_epoch < self.epoch:
             self._core.promise(self.epoch)
         else:
             self.promised()
 
     def acked(self, handle: Handle, ack: EpochAck) -> None:
-        """A learner has the promise on its disk, and says what its log holds."""
+        """Process an EpochAck, in which a learner confirms its promise and reports the end of its log."""
         core = self._core
         handle.stage = PLACED
         handle.point = (ack.last_zxid, ack.last_crc)
         if self.phase != ASKING:
             return
-        # What only servers without weight hold was never committed, and they cannot be elected to keep it.
+        # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
         if ack.adopted_epoch >= 0 and handle.has_vote:
             is_ahead = (ack.adopted_epoch, ack.last_zxid) > (core.adopted_epoch, core.end[0])
             if core.weighs(handle.server_id) and is_ahead:

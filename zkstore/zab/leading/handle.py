@@ -1,15 +1,15 @@
-"""What a leader knows of one of its learners: a handle for each link.
+"""The leader's state for one connected learner, which passes through these stages:
 
-    WAITING      for its Join
-    JOINED       no epoch to tell it yet
+    WAITING      the learner's Join has not arrived
+    JOINED       there is no epoch to send yet
     ASKED        NewEpoch was sent
-    PLACED       EpochAck came: it is known where its log ends
-    TRUNCATING   Truncate was sent, Position is awaited
-    SNAPSHOT     a snapshot is on its way
-    INSTALLING   all of it was sent, Position is awaited
-    FEEDING      past the common point: it is sent what it lacks, and then what is proposed
+    PLACED       EpochAck has arrived, so the end of the learner's log is known
+    TRUNCATING   Truncate was sent; waiting for Position
+    SNAPSHOT     a snapshot is being sent
+    INSTALLING   the snapshot was sent; waiting for Position
+    FEEDING      the logs match up to a common point; missing segments and new proposals are being sent
 
-Which message has its place at which stage, says `Handle.expects`.
+`LearnerHandler.expects` defines which messages are valid at each stage.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from zkstore.wire.messages import (
 from zkstore.zab.log_reader import Point
 
 Claims = tuple[tuple[int, int, int, bytes], ...]
-"""Which txns of a segment answer what a learner has forwarded; the columns are those of `wire.messages.Propose`."""
+"""The txns of a segment that result from a learner's forwarded requests. See `wire.messages.Propose`."""
 
 WAITING: Final = 0
 JOINED: Final = 1
@@ -50,29 +50,28 @@ BEFORE_ALL: Final = -1
 
 
 class Handle:
-    """What a leader knows of one learner's link.
+    """The leader's state for one learner's link, like ZooKeeper's class of the same name.
 
     Attributes:
-        server_id: whose link it is; -1 until it has joined.
-        stage: one of the above.
-        heard_ms: when something came last.
-        epoch: what NewEpoch named; 0 before.
-        point: the end of its log, as it said when it was PLACED or since.
-        sent: the end of the last segment that it was sent.
-        told_committed: the commit point that it was told last.
-        acked_zxid: up to here it has everything on disk.
-        new_leader: the point that NewLeader named; None before.
-        has_adopted: NewLeaderAck received.
-        serve_from_zxid: committed by then; it may serve once it was sent so much.
-        is_up_to_date: UpToDate sent.
-        has_vote: its promises and acknowledgements count, if it is a voter.
-        is_enrolled: it knows, on its disk or by what was sent to it, that it has a vote.
-        enrol_above: it has a vote once something after this zxid is committed; BEFORE_ALL if it joined before the
-            epoch was chosen.
-        claims: end of a segment to the claims that go with it.
-        unacked: (end, bytes) of each segment that was sent and not acknowledged, oldest first.
-        unacked_since_ms: when each of them was sent.
-        acks_ms: how long each took; for figures.
+        server_id: The learner's id, or -1 until it has joined.
+        stage: One of the stages above.
+        heard_ms: When its last message arrived.
+        epoch: The epoch sent in NewEpoch, or 0 before that.
+        point: The end of its log, as last reported in EpochAck or Position.
+        sent: The end of the last segment sent to it.
+        told_committed: The last commit point sent to it.
+        acked_zxid: It has everything up to this zxid on disk.
+        new_leader: The position sent in NewLeader, or None before that.
+        has_adopted: Whether its NewLeaderAck has arrived.
+        serve_from_zxid: The commit point at that time. It may serve clients once it has been sent that much.
+        is_up_to_date: Whether UpToDate was sent.
+        has_vote: Whether its promises and acknowledgements count, provided that it is a voter.
+        is_enrolled: Whether it knows that it may vote, from its own disk or from an Enrol.
+        enrol_above: It may vote once a later zxid is committed. BEFORE_ALL if it joined before the epoch was chosen.
+        claims: The claims to send with each segment, by the segment's last zxid.
+        unacked: The (last zxid, size) of each unacknowledged segment, oldest first.
+        unacked_since_ms: When each of those segments was sent.
+        acks_ms: The acknowledgement latencies, for metrics.
     """
 
     def __init__(self, link: int, now_ms: int) -> None:
@@ -100,13 +99,13 @@ class Handle:
         self.acks_ms = Summary()
 
     def expects(self, message: LinkMessage) -> bool:
-        """Whether the message has a place at this stage."""
+        """Return whether the message is valid at this stage."""
         match message:
             case Ack():
-                # SNAPSHOT and INSTALLING: it was fed before the log was purged under it, and its disk goes on.
+                # Late Acks can arrive during a snapshot, if the log was purged while the learner was catching up.
                 if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent[0]:
                     return False
-                # What is of this epoch counts only once it has adopted the epoch.
+                # It may acknowledge txns of this epoch only after it has adopted the epoch.
                 return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
             case Forward() | Forwards() | Revalidate() | SyncRequest():
                 return self.is_up_to_date
@@ -117,7 +116,7 @@ class Handle:
             case EpochAck():
                 return self.stage == ASKED and message.epoch == self.epoch
             case Position():
-                # Each round of Truncate goes down, or it would go on for ever.
+                # Each Truncate must shorten the log, or the exchange would never end.
                 is_lower = message.last_zxid < self.point[0]
                 return self.stage in (SNAPSHOT, INSTALLING) or (self.stage == TRUNCATING and is_lower)
             case NewLeaderAck():
@@ -126,26 +125,26 @@ class Handle:
                 return False
 
     def joined(self, join: Join) -> None:
-        """The learner has introduced itself. Enrolled servers have a vote; others get one as `enrolment` says."""
+        """Record the learner's Join. An enrolled server may vote at once; for the others, see `enrolment`."""
         self.join = join
         self.server_id = join.server_id
         self.stage = JOINED
         self.has_vote = self.is_enrolled = join.enrolment == ENROLLED
 
     def send(self, zxid: int, size: int, now_ms: int) -> None:
-        """A segment of so many bytes, which ends there, is sent."""
+        """Record that a segment of `size` bytes, ending at `zxid`, has been sent."""
         self.unacked.append((zxid, size))
         self.unacked_bytes += size
         self.unacked_since_ms.append(now_ms)
 
     def forget_unacked(self) -> None:
-        """What was sent is sent anew."""
+        """Clear the send window, because its segments will be sent again."""
         self.unacked.clear()
         self.unacked_bytes = 0
         self.unacked_since_ms.clear()
 
     def ack(self, zxid: int, now_ms: int) -> None:
-        """The learner has everything up to `zxid` on disk."""
+        """Record that the learner has everything up to `zxid` on disk."""
         if zxid > self.acked_zxid:
             self.acked_zxid = zxid
         while self.unacked and self.unacked[0][0] <= zxid:
@@ -154,5 +153,5 @@ class Handle:
 
     @property
     def committed_limit(self) -> int:
-        """How much of what is committed it may be told of: not more than it was sent."""
+        """The highest commit point that the learner may be told: the end of what it has been sent."""
         return self.sent[0] if self.stage == FEEDING else 0

@@ -1,10 +1,10 @@
-"""Leading: from the wish to lead to the end of the epoch (the leader's side of Zab's phases 1 to 3).
+"""The leader role, from the election to the end of the epoch: the leader's side of Zab's phases 1 to 3.
 
-    DISCOVERING  an epoch is found that a quorum promises (`discovery`), and adopted on this disk
-    SYNCING      learners are brought to its initial history; a quorum of NewLeaderAcks commits it
-    ACTIVE       the epoch is established: proposals
+    DISCOVERING  a quorum promises a new epoch (see `discovery`), and the leader adopts it on disk
+    SYNCING      learners receive the initial history; NewLeaderAcks from a quorum commit it
+    ACTIVE       the epoch is established, and the leader proposes
 
-What learners have acknowledged was on their disks, so it counts on when a link breaks and is made anew.
+An acknowledgement means that the data is on the learner's disk, so it still counts after the link breaks.
 """
 
 from __future__ import annotations
@@ -50,10 +50,10 @@ ACTIVE: Final = 2
 
 
 class _Handover:
-    """The orderly end of leadership, from `begin` on.
+    """A graceful transfer of leadership, started by `begin`.
 
-    Nothing new is proposed. Once nothing is in flight, a follower that has everything is named as the next leader. All
-    others are told its name, so the election has its first choice.
+    The leader stops proposing. Once nothing is in flight, it picks a follower that has the whole log as its successor.
+    It announces the successor to all learners, which vote for it first.
     """
 
     def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, Handle]) -> None:
@@ -64,21 +64,21 @@ class _Handover:
         self._handles = handles
 
     def begin(self) -> None:
-        """From now on, leadership ends as soon as it can, and after `sync_ms` in any case."""
+        """Start the handover. Leadership ends as soon as possible, and after `sync_ms` at the latest."""
         if not self.is_under_way:
             self.is_under_way = True
             self._until_ms = self._core.now_ms + self._core.settings.sync_ms
             self.go_on()
 
     def tick(self) -> None:
-        """Leave if a successor is ready now, or if the wait has been too long."""
+        """Step down if a successor is ready or the handover has timed out."""
         if self._core.now_ms >= self._until_ms:
             self._core.leave("this server stops leading, though no other server was ready to take over")
         else:
             self.go_on()
 
     def go_on(self) -> None:
-        """Leave, if nothing is in flight, and there is a successor or no server that could be one."""
+        """Step down if nothing is in flight, and either a successor is ready or there is no other voter."""
         core = self._core
         if core.leaving is not None or len(self._broadcast):
             return
@@ -93,7 +93,7 @@ class _Handover:
             core.leave("leading ends")
 
     def _is_ready(self, handle: Handle) -> bool:
-        """Whether that server could lead at once: it has all of the log, and can be elected."""
+        """Return whether the learner could lead at once: it has the whole log and can be elected."""
         core, server_id = self._core, handle.server_id
         return (
             server_id in core.config.voters
@@ -105,14 +105,14 @@ class _Handover:
 
 
 class Leader:
-    """This server leads, or wishes to.
+    """The role of a server that leads, or has been elected to lead.
 
     Attributes:
-        phase: one of the above.
-        broadcast: what is in flight.
-        is_alone: there is nobody to agree with.
-        only_reads: this server decides alone, and its disk has no space for the epoch: clients read, and nothing can be
-            proposed until `disk_ok`.
+        phase: One of the phases above.
+        broadcast: The proposals in flight.
+        is_alone: Whether the server is standalone.
+        only_reads: Whether the server is the only voter and has no disk space to record the epoch. Clients can
+            read, but nothing can be proposed until `disk_ok`.
     """
 
     def __init__(self, core: Core) -> None:
@@ -129,12 +129,15 @@ class Leader:
     # --- beginning --------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Wait for learners; a quorum of itself goes on at once."""
+        """Wait for learners, or proceed at once if this server is a quorum by itself."""
         self._discovery.gather()
 
     def begin_alone(self, epoch: int) -> None:
-        """There is nobody to agree with. The epoch goes on this disk before the first write in it, so that reads need
-        no space; epoch 0 is that of data which knows none, and needs no note."""
+        """Start leading as a standalone server.
+
+        The epoch is persisted just before its first write, so that serving reads needs no disk space. Epoch 0 is for
+        data that never had an epoch, and is not persisted.
+        """
         if epoch > limits.EPOCH_MAX:
             self.core.stop("I2", self.core.end[0], f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
@@ -144,36 +147,37 @@ class Leader:
         self._establish()
 
     def _establish(self) -> None:
-        """Lead in this epoch; its initial history is committed."""
+        """Commit the initial history and start leading the epoch."""
         core = self.core
         if self.only_reads:
             self.only_reads = False
             return
         if not core.is_enrolled and not self.is_alone:
-            core.adopt(self.epoch, enrols=True)  # The quorum that has adopted the epoch is one without it, or of all.
+            # The quorum that adopted the epoch either excludes this server or consists of all participants.
+            core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
         core.commit_to(core.end[0])
         core.effects.append(Lead(self.epoch))
 
     @property
     def epoch(self) -> int:
-        """Chosen in discovery; 0 before, and for a server alone whose data knows no epochs."""
+        """The epoch chosen in discovery. It is 0 before that, and for standalone data that never had an epoch."""
         return self._discovery.epoch
 
     @property
     def is_established(self) -> bool:
-        """Whether the epoch is this server's."""
+        """Whether this server has established its epoch."""
         return self.phase == ACTIVE or self.only_reads
 
     @property
     def next_due_ms(self) -> int | None:
-        """When `tick` has something to do at the latest."""
+        """The latest time at which `tick` must be called."""
         return None if self.is_alone else self._pulse.due_ms
 
     # --- links ------------------------------------------------------------------------------------
 
     def accept(self, link: int) -> None:
-        """A learner has dialled this server."""
+        """Accept a link from a learner."""
         assert link not in self._handles, f"link {link} stands already"
         if len(self._handles) >= limits.LEARNERS_MAX:
             self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
@@ -181,7 +185,7 @@ class Leader:
         self._handles[link] = Handle(link, self.core.now_ms)
 
     def broke(self, link: int) -> None:
-        """A link is gone. Its server still counts as alive for a tick: it may be dialling anew."""
+        """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
         handle = self._handles.pop(link, None)
         if handle is not None and handle.has_vote:
             self._pulse.lost(handle.server_id)
@@ -195,16 +199,16 @@ class Leader:
         self.core.hang_up(link, reason)
 
     def end(self, reason: str) -> None:
-        """End the role, and tell every learner why."""
+        """End the role, and send every learner the reason."""
         for link in self._handles:
             self._refuse(link, reason)
         self._handles.clear()
 
     def received(self, link: int, message: LinkMessage) -> None:
-        """A message from a learner. Raises nothing: what has no place here ends the link."""
+        """Process a message from a learner. An unexpected message closes the link instead of raising."""
         handle = self._handles.get(link)
         if handle is None:
-            return  # sent before it knew that the link was hung up
+            return  # The learner sent this before it saw the link close.
         handle.heard_ms = self.core.now_ms
         if handle.has_vote:
             self._pulse.heard(handle.server_id)
@@ -213,7 +217,7 @@ class Leader:
             self._drop(handle, wrong)
 
     def _take(self, handle: Handle, message: LinkMessage) -> str | None:
-        """Deal with a message that has its place; returns why the link has to end, or None."""
+        """Dispatch an expected message. Return the reason to close the link, or None."""
         match message:
             case Ack():
                 return self._acked(handle, message.zxid)
@@ -240,7 +244,7 @@ class Leader:
         self.core.note(reason)
         return reason
 
-    # --- bringing learners in step ----------------------------------------------------------------
+    # --- synchronising learners -------------------------------------------------------------------
 
     def _joined(self, handle: Handle, join: Join) -> str | None:
         core = self.core
@@ -264,7 +268,7 @@ class Leader:
         return self._discovery.ask(handle)
 
     def _own_adopted(self) -> None:
-        """The epoch is adopted on this disk, so its initial history is settled."""
+        """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
         core = self.core
         self.phase = SYNCING
         self._sync = Synchronisation(core, self._handles, self.broadcast, self.epoch)
@@ -277,7 +281,7 @@ class Leader:
         self._activate()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
-        """The snapshot has gone out in full."""
+        """Record that a snapshot has been sent completely."""
         handle = self._handles.get(link)
         if handle is not None and self._sync is not None:
             wrong = self._sync.snapshot_sent(handle, (zxid, crc))
@@ -285,18 +289,18 @@ class Leader:
                 self._drop(handle, wrong)
 
     def _epoch_adopted(self, handle: Handle) -> str | None:
-        """A learner has the epoch on its disk."""
+        """Process a NewLeaderAck: the learner has adopted the epoch on disk."""
         assert self._sync is not None, "NewLeader is sent in synchronisation"
         self._sync.epoch_adopted(handle)
         self.broadcast.count(handle)
         if self.phase == ACTIVE:
-            self._commit()  # What it came back with may be what a quorum was waited for; nothing else may ever come.
+            self._commit()  # This learner's log may complete a quorum, and no further Ack may ever arrive.
             return self._supply(handle)
         self._activate()
         return None
 
     def _activate(self) -> None:
-        """If a quorum has adopted the epoch, its initial history is committed."""
+        """Establish the epoch if a quorum has adopted it."""
         if self.phase != SYNCING or self._sync is None or not self._sync.is_complete:
             return
         self.phase = ACTIVE
@@ -306,7 +310,7 @@ class Leader:
         self._leave_to_members()
 
     def _supply(self, handle: Handle) -> str | None:
-        """Send a learner what it lacks; returns why the link has to end, or None."""
+        """Send a learner the segments that it lacks. Return the reason to close the link, or None."""
         assert self._sync is not None, "learners are fed in synchronisation"
         if handle.is_up_to_date:
             return self._sync.feed(handle)
@@ -317,8 +321,10 @@ class Leader:
         return wrong
 
     def _welcome(self, handle: Handle) -> None:
-        """Let a learner serve that was sent all that was committed when it adopted the epoch: clients must not find the
-        tree of hours ago at a server whose disk is being replaced."""
+        """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
+
+        Otherwise clients could read a tree that is hours old from a server that is still catching up.
+        """
         is_here = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
         if self.phase != ACTIVE or handle.is_up_to_date or not is_here:
             return
@@ -330,7 +336,7 @@ class Leader:
         self._enrol(handle)
 
     def _enrol(self, handle: Handle) -> None:
-        """Give a learner in step its vote, if a quorum of others holds something that was begun after it had joined."""
+        """Let a synced learner vote, once a quorum of other servers holds something that started after it joined."""
         core, join = self.core, handle.join
         if join is None or handle.is_enrolled or not handle.is_up_to_date:
             return
@@ -346,7 +352,7 @@ class Leader:
 
     @property
     def can_propose(self) -> bool:
-        """Whether there is room for another segment now."""
+        """Whether another segment may be proposed now."""
         return (
             self.phase == ACTIVE
             and not self._handover.is_under_way
@@ -355,7 +361,7 @@ class Leader:
         )
 
     def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
-        """Log a segment, and send it to every voter that has got everything before it."""
+        """Log a segment, and send it to every voter that has been sent all earlier ones."""
         assert self.phase == ACTIVE and not self._handover.is_under_way, "only an established leader proposes"
         if self.is_alone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
             self._is_epoch_asked = True
@@ -371,10 +377,10 @@ class Leader:
             self._feed(handle)
 
     def takes_back(self, reason: str) -> bool:
-        """What was in flight is lost, and the log ends where the disk does. Returns whether this server can go on from
-        there, and give the zxids out again: if it decides alone, and nobody else has seen what is lost.
+        """Try to keep leading after the in-flight segments were lost, and return whether that is possible.
 
-        Learners that follow have to ask anew: some may wait for an answer to what was lost.
+        Reusing their zxids is safe only if this server is the only voter and no learner has seen them. Learners are
+        disconnected, because some may be waiting for the result of a lost write.
         """
         core = self.core
         decides = core.is_enrolled and core.voters == {core.server_id}
@@ -390,14 +396,16 @@ class Leader:
         return True
 
     def _read_meanwhile(self) -> None:
-        """Nobody else can lead, so what is read here is the truth, whether the epoch is on the disk or not. Learners
-        wait: they hear of an epoch that is there."""
+        """Serve reads although the epoch is not on disk.
+
+        No other server can lead, so the reads are current. Learners must wait until the epoch is persisted.
+        """
         if not self.only_reads:
             self._establish()
             self.only_reads = True
 
     def disk_ok(self) -> None:
-        """The disk takes writes again."""
+        """Resume, now that the disk accepts writes again."""
         if self.only_reads:
             self._discovery.resume()
 
@@ -416,7 +424,7 @@ class Leader:
         return None if lacks_nothing or handle.link not in self._handles else self._supply(handle)
 
     def _commit(self) -> None:
-        """Commit what a quorum has, and see to what follows from it."""
+        """Commit what a quorum has acknowledged, notify the learners, and continue any handover."""
         core = self.core
         if self.phase != ACTIVE:
             return
@@ -433,7 +441,7 @@ class Leader:
             self._handover.go_on()
 
     def done(self, effect: DiskEffect) -> None:
-        """Something is on disk that this role asked for."""
+        """Handle the completion of a disk effect that this role requested."""
         if isinstance(effect, Append):
             self.broadcast.acked[self.core.server_id] = self.core.durable[0]
             self._commit()
@@ -443,15 +451,15 @@ class Leader:
             self._own_adopted()
 
     def _leave_to_members(self) -> None:
-        """A leader that the configuration in force does not name as a voter has done its part."""
+        """Hand over leadership if this server is not a voter in the committed configuration."""
         core = self.core
         if core.pending is None and core.server_id not in core.config.voters and not self.is_alone:
             self.hand_over()
 
-    # --- the leader's life ------------------------------------------------------------------------
+    # --- timers and liveness ----------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Do what is due by now."""
+        """Send heartbeats and check the timeouts."""
         core = self.core
         if self.is_alone:
             self._check_counter()
@@ -476,7 +484,7 @@ class Leader:
             self._check_counter()
 
     def _is_disk_stuck(self) -> bool:
-        """Whether another server might do better."""
+        """Return whether the disk has stalled for `sync_ms` while another server could lead."""
         core = self.core
         waits_ms = 0 if core.is_disk_idle else core.now_ms - core.disk_asked_ms
         return waits_ms >= core.settings.sync_ms and core.voters != {core.server_id}
@@ -503,23 +511,23 @@ class Leader:
         return None
 
     def confirm(self) -> int:
-        """Ask a quorum whether this server still leads."""
+        """Ask a quorum to confirm that this server still leads, and return the ticket of that check."""
         return self._pulse.confirm()
 
     def hand_over(self) -> None:
-        """Stop proposing; when nothing is in flight any more, let another server lead."""
+        """Stop proposing, and transfer leadership once nothing is in flight."""
         if self.phase == ACTIVE:
             self._handover.begin()
         else:
             self.core.leave("leadership was to be handed over before it began")
 
-    # --- for owners -------------------------------------------------------------------------------
+    # --- calls from the owner ---------------------------------------------------------------------
 
     def relay(self, link: int, message: LinkMessage) -> None:
-        """Send what the state machine has to say, if the link still stands."""
+        """Send a message from the state machine, if the link is still open."""
         if link in self._handles:
             self.core.send(link, message)
 
     def handles(self) -> list[Handle]:
-        """The learners that have joined."""
+        """Return the handlers of the learners that have joined."""
         return [handle for handle in self._handles.values() if handle.join is not None]

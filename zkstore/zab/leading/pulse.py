@@ -1,7 +1,8 @@
-"""The leader's pulse: which learners are alive, and whether a quorum still follows.
+"""The leader's heartbeats, which show which learners are alive and whether a quorum still follows.
 
-The leader pings every half tick, with a number that counts up. A learner that echoes it has followed nobody else since:
-so once a quorum has echoed a ping that was sent after a question, nobody else led when the question was asked.
+The leader sends a numbered Ping every half tick. A learner that echoes the number has not followed another leader in
+the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
+request.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from zkstore.zab.leading.handle import WAITING, Handle
 
 
 class Pulse:
-    """Pings to learners, and what comes back. `due_ms` is when the next round of pings goes out."""
+    """Sends Pings to learners and tracks their Pongs. `due_ms` is the time of the next round."""
 
     def __init__(self, core: Core, handles: dict[int, Handle]) -> None:
         self.due_ms = core.now_ms
@@ -25,23 +26,23 @@ class Pulse:
         self._probe = 0
         self._echoes: dict[int, int] = {}
         self._ticket = self._asked_ticket = 0
-        # (number of a ping, the ticket that it settles), oldest first.
+        # (Ping number, the confirmation ticket that it covers), oldest first.
         self._probes: deque[tuple[int, int]] = deque()
 
-    # --- who is alive -----------------------------------------------------------------------------
+    # --- liveness ---------------------------------------------------------------------------------
 
     def heard(self, server_id: int) -> None:
-        """Something has come from that server."""
+        """Record that a message has arrived from the server."""
         self._heard_ms[server_id] = self._core.now_ms
 
     def lost(self, server_id: int) -> None:
-        """Its link broke. It still counts as alive for a tick: it may be dialling anew."""
+        """Record that the server's link broke. It counts as alive for one more tick, because it may be reconnecting."""
         settings = self._core.settings
         still_ms = self._core.now_ms - settings.sync_ms + settings.tick_ms
         self._heard_ms[server_id] = min(self._heard_ms.get(server_id, still_ms), still_ms)
 
     def alive(self) -> set[int]:
-        """This server, and those that were heard of lately."""
+        """Return this server and all servers heard from within `sync_ms`."""
         core = self._core
         since_ms = core.now_ms - core.settings.sync_ms
         return {core.server_id} | {server_id for server_id, heard in self._heard_ms.items() if heard > since_ms}
@@ -49,7 +50,7 @@ class Pulse:
     # --- pings ------------------------------------------------------------------------------------
 
     def ping(self) -> None:
-        """Ping the learners that have joined, and tell them the commit point."""
+        """Send a Ping with the commit point to every learner that has joined."""
         core = self._core
         self.due_ms = core.now_ms + core.settings.tick_ms // 2
         self._probe += 1
@@ -63,11 +64,11 @@ class Pulse:
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
     def takes(self, probe: int) -> bool:
-        """Whether a ping of that number was ever sent."""
+        """Return whether a Ping with this number has been sent."""
         return probe <= self._probe
 
     def echoed(self, server_id: int, probe: int) -> None:
-        """A learner that has adopted the epoch has echoed a ping."""
+        """Record a Pong from a learner that has adopted the epoch, and confirm the tickets that now have a quorum."""
         self._echoes[server_id] = max(self._echoes.get(server_id, 0), probe)
         core = self._core
         while self._probes:
@@ -82,7 +83,7 @@ class Pulse:
             self.ping()
 
     def confirm(self) -> int:
-        """Ask a quorum whether this server still leads; at once, unless a question is under way."""
+        """Return a ticket for a leadership check. A Ping is sent at once, unless a check is already in flight."""
         core = self._core
         self._asked_ticket += 1
         if core.has_quorum({core.server_id}):

@@ -1,14 +1,14 @@
-"""How a leader brings one learner's log to its own: a common point first, then everything after it (Zab's phase 2).
+"""Synchronisation (Zab's phase 2): the leader finds a common point with a learner's log and sends what follows.
 
-    what the learner's log ends with                     what the leader does
-    an end of a segment in the leader's log              feed it from there (DIFF)
-    a zxid that is no such end, or is after the end      Truncate to the last end before it, and look again (TRUNC)
-    a zxid before the leader's log begins                send a later snapshot, then feed it (SNAP)
-    an end very far behind, where the tree is small      the same, though it loses its own history by that
-    such an end, with another CRC                        refuse: one zxid has two histories; people must decide
+    the learner's log ends                           the leader
+    at the end of one of the leader's segments       sends the segments from there (DIFF)
+    inside a segment, or past the leader's log       sends Truncate to the previous end, and checks again (TRUNC)
+    before the start of the leader's log             sends a snapshot, then the segments after it (SNAP)
+    very far behind, and the tree is small           does the same, although the learner loses its own history
+    at the end of a segment, with another CRC        refuses: the histories have diverged, and an operator must decide
 
-A learner is fed by a cursor, within a window that its acknowledgements open. What it lacks is read from the log when
-its turn comes, so a slow learner costs a place in the log and no queue.
+Each learner has a cursor into the log and a send window that its acknowledgements advance. Segments are read from the
+log when they are due, so a slow learner needs no queue.
 """
 
 from __future__ import annotations
@@ -37,15 +37,16 @@ from zkstore.zab.leading.handle import FEEDING, INSTALLING, PLACED, SNAPSHOT, TR
 from zkstore.zab.log_reader import Point
 
 _READ_BYTES: Final = 1 << 20
-_TXNS_PER_ZNODE: Final = 2  # that cost a learner as much as a znode does that it is sent, writes and loads
+# Applying this many txns costs a learner as much as receiving, writing and loading one znode.
+_TXNS_PER_ZNODE: Final = 2
 
 
 class Synchronisation:
-    """Begins when the leader has adopted the epoch on its disk: the log's end then is that of the initial history.
+    """Synchronises all learners of one epoch. The leader's log at the time of creation is the initial history.
 
     Attributes:
-        adopted: servers that have the epoch on disk, after all of the initial history, and whose word counts.
-        sent_zxid: up to there, another server may have what this leader has proposed.
+        adopted: The servers that have the initial history and the epoch on disk, and whose votes count.
+        sent_zxid: The highest zxid that has been sent to any learner.
     """
 
     def __init__(self, core: Core, handles: dict[int, Handle], broadcast: Broadcast, epoch: int) -> None:
@@ -60,21 +61,21 @@ class Synchronisation:
 
     @property
     def is_complete(self) -> bool:
-        """Whether a quorum has adopted the epoch: that commits its initial history."""
+        """Whether a quorum has adopted the epoch, which commits the initial history."""
         return self._core.has_quorum(self.adopted)
 
     @property
     def makes_progress(self) -> bool:
-        """Whether it is worth waiting for more learners.
+        """Whether it is worth waiting longer for the learners.
 
-        A snapshot on its way counts: how long it takes is the link's and the tree's business.
+        A snapshot in transit counts as progress, because its duration depends on the network and the size of the tree.
         """
         return self._core.now_ms - self._progress_ms < self._core.settings.init_ms or any(
             handle.stage in (SNAPSHOT, INSTALLING) for handle in self._handles.values()
         )
 
     def place(self, handle: Handle, point: Point) -> str | None:
-        """The learner's log ends at `point`, on its disk. Returns why it cannot be served, or None."""
+        """Choose DIFF, TRUNC or SNAP for a learner whose log ends at `point`. Return why it is refused, or None."""
         core = self._core
         self._progress_ms = core.now_ms
         zxid, crc = handle.point = point
@@ -82,7 +83,7 @@ class Synchronisation:
         if own_end is None:
             self._send_tree(handle, zxid)
         elif own_end == point and handle.stage == PLACED and self._lacks_much(zxid):
-            # Not the newest that there is: txns come after it in any case, but not many.
+            # The snapshot need not be the newest possible, as long as few txns follow it.
             handle.stage = SNAPSHOT
             recent_zxid = core.known_committed - limits.CATCH_UP_TXNS_MAX // 4
             core.effects.append(SendSnapshot(handle.link, zxid + 1, recent_zxid))
@@ -106,9 +107,9 @@ class Synchronisation:
         return None
 
     def _lacks_much(self, zxid: int) -> bool:
-        """Whether a learner that ends there is in step sooner with the whole tree than with all txns that it lacks.
+        """Return whether a snapshot would sync a learner at `zxid` faster than the missing txns would.
 
-        Of earlier epochs' txns the zxid tells no number: only this epoch's are counted then.
+        Only txns of the last committed epoch are counted, because zxids do not reveal the length of earlier epochs.
         """
         core = self._core
         epoch, lacking = epoch_of(core.known_committed), counter_of(core.known_committed)
@@ -117,7 +118,7 @@ class Synchronisation:
         return lacking > limits.CATCH_UP_TXNS_MAX + _TXNS_PER_ZNODE * core.znode_count
 
     def _end_at_or_before(self, zxid: int) -> Point | None:
-        """In the log or, after what is on disk, in flight: a learner's disk may be quicker than the leader's."""
+        """Search the log and the segments in flight, because a learner's disk may be ahead of the leader's."""
         if zxid > self._core.durable[0]:
             own_end = self._broadcast.end_at_or_before(zxid)
             if own_end is not None:
@@ -125,9 +126,9 @@ class Synchronisation:
         return self._core.history.end_at_or_before(zxid)
 
     def snapshot_sent(self, handle: Handle, point: Point) -> str | None:
-        """A snapshot of the tree at `point` has gone out in full. Returns why it is of no use, or None."""
+        """Record that the snapshot at `point` has been sent. Return why it is unusable, or None."""
         if handle.stage != SNAPSHOT:
-            return None  # the learner was quicker than the report
+            return None  # The learner's Position arrived before this report.
         self._progress_ms = self._core.now_ms
         handle.stage = INSTALLING
         if self._end_at_or_before(point[0]) != point:
@@ -135,7 +136,7 @@ class Synchronisation:
         return None
 
     def epoch_adopted(self, handle: Handle) -> None:
-        """The learner has the epoch on its disk, after all that was sent before NewLeader."""
+        """Record that the learner has the epoch on disk, along with everything sent before NewLeader."""
         assert handle.new_leader is not None, "an epoch is adopted when NewLeader was sent"
         handle.has_adopted = True
         handle.serve_from_zxid = self._core.known_committed
@@ -144,12 +145,12 @@ class Synchronisation:
             self.adopted.add(handle.server_id)
 
     def acked(self, handle: Handle, zxid: int) -> None:
-        """The learner has everything up to `zxid` on disk, which opens its window."""
+        """Record that the learner has everything up to `zxid` on disk, which advances its window."""
         self._progress_ms = self._core.now_ms
         handle.ack(zxid, self._core.now_ms)
 
     def feed(self, handle: Handle) -> str | None:
-        """Send the learner what it lacks and its window allows. Returns why it cannot be served, or None."""
+        """Send the missing segments that fit the learner's window. Return the reason to close the link, or None."""
         if handle.stage != FEEDING:
             return None
         core = self._core
@@ -170,7 +171,7 @@ class Synchronisation:
         return None
 
     def _raise_committed(self, handle: Handle) -> bool:
-        """Raise `told_committed` to what is committed of all that was sent. False if it is there already."""
+        """Advance `told_committed` over the committed segments that were sent. Return whether it changed."""
         committed, sent = self._core.known_committed, handle.sent[0]
         if handle.told_committed >= committed or handle.told_committed >= sent:
             return False
@@ -193,23 +194,23 @@ class Synchronisation:
             self._announce(handle)
 
     def _announce(self, handle: Handle) -> None:
-        """NewLeader stands after everything of the initial history and before anything of this epoch."""
+        """Send NewLeader after the whole initial history and before the first txn of this epoch."""
         if handle.sent[0] >= self._initial[0]:
             handle.new_leader = handle.sent
             self._core.send(handle.link, NewLeader(NEW_LEADER, self._epoch, *handle.sent))
 
     def _fall_back(self, handle: Handle) -> str | None:
-        """What comes next for this learner has been purged from the log."""
+        """Handle a learner whose next segment has been purged from the log."""
         if handle.new_leader is not None:
             return f"server {handle.server_id} fell behind the beginning of the log; it has to join again"
         self._send_tree(handle, handle.sent[0])
         return None
 
     def _send_tree(self, handle: Handle, zxid: int) -> None:
-        """To a learner whose log ends at `zxid`, from where this one does not lead on.
+        """Send a snapshot to a learner whose log ends at `zxid`, because our log cannot continue from there.
 
-        What comes after that may be damaged here, and not purged. Then the newest snapshot may be from before the
-        damage, and even from before what the learner has: that would not do.
+        The next segment may be corrupt rather than purged. The newest checkpoint could then be older than the learner's
+        log, so the snapshot is required to be later than `zxid`.
         """
         handle.stage = SNAPSHOT
         self._core.effects.append(SendSnapshot(handle.link, zxid + 1))

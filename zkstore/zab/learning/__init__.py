@@ -1,4 +1,4 @@
-"""The learner's side of an epoch, for followers and observers alike.
+"""The learner's side of an epoch, for both followers and observers.
 
-Read in this order: `learner`, the role; `objections`, what it does not take from its leader.
+`learner` is the role, and `validation` checks the leader's messages against the local log.
 """

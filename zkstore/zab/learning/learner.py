@@ -1,18 +1,18 @@
-"""Learning from a leader, with a vote (follower) or without one (observer): the learner's side of Zab's phases 1 to 3.
+"""The learner role, for followers and observers: the learner's side of Zab's phases 1 to 3.
 
-    DIALLING     the leader's peer port; again, if it is not there yet
+    DIALLING     connecting to the leader's peer port, with retries
     JOINING      Join was sent
-    PROMISING    the leader's epoch goes on this disk, before EpochAck
-    SYNCING      EpochAck was sent; the leader brings this log to its own
-    CUTTING      the log is being cut back; Position follows
-    RECEIVING    a snapshot comes in
-    INSTALLING   it replaces what was here; Position follows
-    ADOPTING     NewLeader came: all of the history is here; the epoch goes on the disk after it
+    PROMISING    writing the promise of the leader's epoch to disk; EpochAck follows
+    SYNCING      EpochAck was sent; the leader is synchronising the log
+    CUTTING      truncating the log; Position follows
+    RECEIVING    receiving a snapshot
+    INSTALLING   replacing the local state with the snapshot; Position follows
+    ADOPTING     NewLeader has arrived after the whole history; writing the adopted epoch to disk
     ADOPTED      NewLeaderAck was sent
-    SERVING      UpToDate came; Follow was given, or will be once all up to its commit point is here
+    SERVING      UpToDate has arrived; `Follow` is emitted once its commit point is reached
 
-The leader's messages come in one order, and the disk does its work in one order. So whatever is appended after
-NewLeader is on disk after the epoch that it belongs to.
+Messages arrive in order, and the disk works in order. So a segment appended after NewLeader reaches the disk after the
+epoch that it belongs to.
 """
 
 from __future__ import annotations
@@ -87,13 +87,13 @@ _DIAL_AGAIN_MS: Final = 50
 
 
 class Learner:
-    """This server follows `leader`, or wishes to; it may take `dial_ms` to reach it.
+    """The role of a server that follows `leader`, or is trying to. Connecting may take up to `dial_ms`.
 
     Attributes:
-        epoch: the leader's, once it was named.
-        link: the one to the leader; None while it is not dialled.
-        stage: one of the above.
-        is_established: Follow was given.
+        epoch: The leader's epoch, once it is known.
+        link: The link to the leader, or None between connection attempts.
+        stage: One of the stages above.
+        is_established: Whether `Follow` has been emitted.
     """
 
     def __init__(self, core: Core, leader: int, first_link: int, dial_ms: int) -> None:
@@ -126,10 +126,10 @@ class Learner:
         self.core.effects.append(Dial(self.link, self.leader))
 
     def dialled(self, link: int, server_id: int) -> None:
-        """The leader's peer port has answered."""
+        """Send Join, now that the link to the leader is open."""
         core = self.core
         if link != self.link or self.stage != DIALLING:
-            return  # a dial that was given up meanwhile
+            return  # This attempt was abandoned in the meantime.
         if server_id != self.leader:
             self._hang_up(f"server {server_id} answered where server {self.leader} was dialled")
             return
@@ -144,7 +144,7 @@ class Learner:
         core.send(link, join)
 
     def broke(self, link: int) -> None:
-        """The link is gone. One that never stood is dialled again for a while: the leader may be starting."""
+        """Handle a broken link. A failed dial is retried for a while, because the leader may still be starting."""
         if link != self.link:
             return
         self.link = None
@@ -169,12 +169,12 @@ class Learner:
 
     @property
     def is_in_history(self) -> bool:
-        """Whether the leader is bringing this server in step, txn by txn."""
+        """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
 
     @property
     def next_due_ms(self) -> int | None:
-        """When `tick` has something to do at the latest."""
+        """The latest time at which `tick` must be called."""
         settings = self.core.settings
         if self._dial_at_ms is not None:
             return self._dial_at_ms
@@ -184,7 +184,7 @@ class Learner:
         return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
 
     def tick(self) -> None:
-        """Do what is due by now."""
+        """Check the timeouts, and dial again if a retry is due."""
         core, settings = self.core, self.core.settings
         if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
             self._hang_up(f"server {self.leader} could not be reached within {self._dial_ms} ms")
@@ -198,9 +198,9 @@ class Learner:
     # --- messages ---------------------------------------------------------------------------------
 
     def received(self, link: int, message: LinkMessage) -> None:
-        """A message from the leader. What has no place at this point ends the link and the role."""
+        """Process a message from the leader. An unexpected message ends the link and the role."""
         if link != self.link or self.stage == DIALLING:
-            return  # of an earlier link
+            return  # The message belongs to an earlier link.
         self._heard_ms = self.core.now_ms
         wrong = self._take(message)
         if wrong is not None:
@@ -208,12 +208,12 @@ class Learner:
             self._hang_up(wrong)
 
     def brought(self, link: int, slices: RowSlices) -> None:
-        """The rows of the arriving snapshot, which this server has in memory: they come on no link."""
+        """Install the rows of the incoming snapshot from memory, rather than from the link."""
         if link == self.link and self.stage == RECEIVING:
             self.core.install_all(slices)
 
     def _take(self, message: LinkMessage) -> str | None:
-        """Deal with a message; returns why the link has to end, or None."""
+        """Dispatch a message. Return the reason to close the link, or None."""
         core = self.core
         match message:
             case Propose():
@@ -243,7 +243,7 @@ class Learner:
                 return None
             case HandOver() if self.stage == SERVING:
                 reason = f"server {self.leader} hands leadership to server {message.designated}"
-                # It is about to stop, or has no vote any more: nobody waits for what it says.
+                # The old leader is about to stop or has lost its vote, so the election does not wait for it.
                 core.leave(reason, first_choice=message.designated, gone=frozenset({self.leader}))
                 return None
             case Refusal():
@@ -278,7 +278,7 @@ class Learner:
         return None
 
     def _ack_epoch(self) -> None:
-        """All of it is on disk: the promise, and the log that is reported."""
+        """Send EpochAck, now that the promise and the reported log are both on disk."""
         assert self.core.durable == self.core.end, "no role begins before the disk is idle"
         self.stage = SYNCING
         self._reply(EpochAck(EPOCH_ACK, self.epoch, self._acked_epoch, *self.core.durable))
@@ -325,13 +325,13 @@ class Learner:
         wrong = self._check(segment)
         if wrong is not None:
             return wrong
-        # First, because its reader may have something to note before it is on disk (`GoOver`).
+        # `Learned` comes first, because it may cause a `SetEnsembleVersion` that must precede the append.
         core.effects.append(Learned(segment, message.claims))
         core.append(segment)
         return self._committed(message.committed_zxid)
 
     def _check(self, segment: Segment) -> str | None:
-        """Why the segment has no place here, or None: those of the leader's own epoch come after NewLeader."""
+        """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
         wrong = objections.to_segment(self.core, self.leader, segment)
         if wrong is not None:
             return wrong
@@ -358,7 +358,7 @@ class Learner:
         return wrong
 
     def _serve(self) -> None:
-        """Follow, once everything that was committed when UpToDate was sent is here."""
+        """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
         if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
             self.is_established = True
@@ -366,7 +366,7 @@ class Learner:
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
     def _committed(self, zxid: int) -> str | None:
-        """What the leader has committed, and has sent here."""
+        """Advance the commit point to the leader's. Return the reason to close the link, or None."""
         core = self.core
         if zxid <= core.known_committed:
             return None
@@ -383,7 +383,7 @@ class Learner:
         return wrong
 
     def done(self, effect: DiskEffect) -> None:
-        """Something is on disk that this role asked for."""
+        """Handle the completion of a disk effect that this role requested."""
         core = self.core
         match effect:
             case Append():
@@ -401,16 +401,16 @@ class Learner:
                 self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
 
     def _ack(self, zxid: int) -> None:
-        """Acknowledgements are cumulative: one that has not been taken yet is replaced."""
+        """Send an Ack. Acks are cumulative, so it replaces one that the owner has not taken yet."""
         effects = self.core.effects
         last = effects[-1] if effects else None
         if isinstance(last, Send) and last.link == self.link and isinstance(last.message, Ack):
             effects.pop()
         self._reply(Ack(ACK, zxid))
 
-    # --- for owners -------------------------------------------------------------------------------
+    # --- calls from the owner ---------------------------------------------------------------------
 
     def relay(self, link: int, message: LinkMessage) -> None:
-        """Send what the state machine has to say, if the link still stands."""
+        """Send a message from the state machine, if the link is still open."""
         if link == self.link and self.is_established:
             self.core.send(link, message)

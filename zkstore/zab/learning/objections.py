@@ -1,7 +1,7 @@
-"""What a learner does not take from its leader, because it does not fit the history that is here.
+"""A learner's checks of the leader's messages against the local log.
 
-Most of it ends the link: the functions return the reason, or None. But where a leader would take back what is committed
-here, an invariant is broken that all of agreement rests on (I4, I14): then this server stops itself.
+Most failures only close the link: the function returns the reason, or None if the message is valid. But a leader that
+would discard committed txns violates a basic invariant of consensus (I4, I14), and then this server stops.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from zkstore.zab.log_reader import BEGINNING, Point
 
 
 def to_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
-    """A later epoch is promised already, or the leader is of another ensemble."""
+    """Reject a NewEpoch if a later epoch has been promised, or if the leader belongs to another ensemble."""
     if message.epoch < core.promised_epoch:
         return f"server {leader} wants epoch {message.epoch}, but this server has promised epoch {core.promised_epoch}"
-    # Before anything was logged there is nothing to mix up: that id came from a leader that got nowhere.
+    # With an empty log there is no data to mix up. The stored id came from a leader that never established itself.
     has_history = (core.adopted_epoch > 0 and core.end != BEGINNING) or core.enrolment == LOST
     if core.ensemble_id is not None and core.ensemble_id != message.ensemble_id and has_history:
         return (
@@ -28,7 +28,7 @@ def to_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
 
 
 def to_segment(core: Core, leader: int, segment: Segment) -> str | None:
-    """It does not continue this log: another history lies before it, or a hole."""
+    """Reject a segment that does not continue this log, because the histories differ or there is a gap."""
     end, first = core.end, segment.first_zxid
     if (segment.prev_zxid, segment.prev_crc) != end:
         return (
@@ -43,7 +43,7 @@ def to_segment(core: Core, leader: int, segment: Segment) -> str | None:
 
 
 def to_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
-    """The leader takes more or less for sent than is here."""
+    """Reject a NewLeader whose position is not the end of this log."""
     if (message.last_zxid, message.last_crc) == core.end:
         return None
     return (
@@ -53,8 +53,10 @@ def to_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
 
 
 def point_of_cut(core: Core, leader: int, epoch: int, zxid: int) -> Point | None:
-    """The last end in this log that is not after `zxid`; None if the server stops, as that would not leave what is
-    committed."""
+    """Return the last segment end at or before `zxid`, to truncate to.
+
+    If that would discard committed txns, or the log is corrupt there, stop the server and return None.
+    """
     point = core.history.end_at_or_before(zxid)
     if point is not None and core.known_committed <= point[0]:
         return point
@@ -70,7 +72,7 @@ def point_of_cut(core: Core, leader: int, epoch: int, zxid: int) -> Point | None
 
 
 def stops_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
-    """Whether a snapshot of the tree at `zxid` would replace a newer one that is committed: the server stops then."""
+    """Stop the server and return True if a snapshot at `zxid` would replace newer committed state."""
     if zxid >= core.known_committed:
         return False
     core.stop(
@@ -83,7 +85,7 @@ def stops_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
 
 
 def _perhaps_from_before(core: Core) -> str:
-    """The likely reason on a server that has no vote yet, and what to do."""
+    """Return the likely cause and the remedy if this server is not enrolled yet, else ""."""
     if core.enrolment != FRESH:
         return ""
     return (
