@@ -160,7 +160,7 @@ def test_where_no_acls_are_checked_passwords_and_the_log_are_still_for_super_alo
     file = tmp_path / "now.zkb"
     refused = run_zkstore("backup", "--history", server.hosts, str(file))
     assert (refused.returncode, file.exists()) == (1, False)
-    assert "history holds sessions' passwords, and is given to the user super only" in refused.stderr
+    assert "history contains session passwords, so only the user super may copy it" in refused.stderr
     made = run_zkstore("backup", server.hosts, str(file))
     assert made.returncode == 0, made.stderr
     with open_source(file) as backup, open_source(server.data_dir) as there:

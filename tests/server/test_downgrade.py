@@ -55,7 +55,7 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
     servers, named = trio_of_servers.servers.values(), addresses(trio_of_servers)
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     assert zkstore(["downgrade", named]) == 0
-    assert "servers can go back to the release before now" in capsys.readouterr().out
+    assert "servers can now go back to release 0.1.0" in capsys.readouterr().out
     wait_until(lambda: {format_of(server) for server in servers} == {1})
     trio_of_servers.leader().restart()
     wait_until(lambda: zkstore(["status", named]) == 0)
@@ -66,7 +66,7 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
     assert zkstore(["downgrade", named, "--cancel"]) == 0
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     assert zkstore(["downgrade", named, "--cancel"]) == 0
-    assert "there is no downgrade to be taken back" in capsys.readouterr().out
+    assert "there is no downgrade to cancel" in capsys.readouterr().out
 
 
 @pytest.mark.heavy
@@ -85,7 +85,7 @@ def test_a_member_that_is_away_hinders_it_and_nothing_is_changed(trio_of_servers
 def test_only_super_may_order_it_or_take_it_back(trio_of_servers: Ensemble, capsys: Captured) -> None:
     named = addresses(trio_of_servers)
     assert zkstore(["downgrade", named, "--auth", "digest:bob:builder"]) == 1
-    assert "only the user super may have servers go back to the release before" in capsys.readouterr().err
+    assert "only the user super may downgrade the ensemble" in capsys.readouterr().err
     assert zkstore(["downgrade", named]) == 0
 
     async def meddle(client: Client) -> None:

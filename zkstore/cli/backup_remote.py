@@ -162,7 +162,7 @@ async def _write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) 
         history = await client.history.facts()
         if job.with_history and not history.sees_all:
             raise StorageError(
-                "history holds sessions' passwords, and is given to the user super only (`zkstore manual security`)",
+                "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
                 where=job.servers,
                 advice="Log in as super with --auth-file, or leave out --history",
             )

@@ -68,7 +68,7 @@ async def _run(
     dial = dial_tcp if tls is None else dial_tls(tls)
     call_trouble.warn_if_nothing_listens(servers)
     async with connect(servers, auth=list(auth), dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
-        await demand_super(client, "have servers go back to the release before")
+        await demand_super(client, "downgrade the ensemble")
         return await _cancel(client) if wait_s is None else await _request(client, wait_s)
 
 
@@ -89,7 +89,7 @@ async def _request(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]
             await trio.sleep(_POLL_INTERVAL_S)
             hindrances = downgrade_order.decode((await client.get(ORDER.decode()))[0]).hindrances
     if hindrances == ():
-        return "servers can go back to the release before now, one at a time; --cancel reverses this", ()
+        return "servers can now go back to release 0.1.0, one at a time; --cancel reverses this", ()
     await _cancel(client)
     return "nothing was changed", hindrances or ("no leader has accepted the downgrade in time",)
 
@@ -98,7 +98,7 @@ async def _cancel(client: Client) -> tuple[str, tuple[str, ...]]:
     try:
         await client.transaction().delete(ORDER.decode()).delete(DOWNGRADE.decode()).commit()
     except NoNodeError:
-        return "there is no downgrade to be taken back", ()
+        return "there is no downgrade to cancel", ()
     return "cancelled: the ensemble returns to the newest version once all its servers support it", ()
 
 
