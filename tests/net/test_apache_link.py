@@ -121,7 +121,7 @@ async def test_where_nobody_leads_each_server_has_its_reason() -> None:
 
 
 async def test_who_says_nothing_may_not_expect_what_this_server_was_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apache_link, "_ANSWER_S", 0.01)
+    monkeypatch.setattr(apache_link, "_REPLY_TIMEOUT_S", 0.01)
     link, reasons = await ask(hang)
     assert link is None
     assert reasons.endswith("has not answered within 0.01 s: it hangs")
@@ -131,7 +131,7 @@ async def test_who_says_nothing_may_not_expect_what_this_server_was_told_of(monk
 
 
 async def test_who_takes_the_place_of_a_leader_that_hangs_is_found_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apache_link, "_AGAIN_S", 0.01)
+    monkeypatch.setattr(apache_link, "_RETRY_S", 0.01)
     calls = 0
 
     async def come_to_lead(stream: trio.abc.Stream) -> None:

@@ -351,7 +351,7 @@ def test_an_ended_conversation_whose_last_answers_are_not_read_is_given_up(
     assert world.replica.tree.sessions == {} or caller.session_id not in world.replica.tree.sessions
     world.pass_time(3_000)
     assert world.port.connections == {}
-    assert sum("bytes of answers" in record.message for record in caplog.records) == 1
+    assert sum("bytes of replies" in record.message for record in caplog.records) == 1
 
 
 def test_a_slow_reader_keeps_its_session_as_long_as_it_reads(world: World) -> None:

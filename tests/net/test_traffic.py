@@ -9,7 +9,7 @@ from zkstore.net import traffic
 
 def ask(world: World, caller: Caller, request: bytes) -> None:
     """A request in a turn that is looked at."""
-    world.port._looks = True
+    world.port._is_sampling = True
     caller.say(request)
     assert [reply.code for reply in caller.replies()] == [0]
 
@@ -31,7 +31,7 @@ def test_a_read_and_a_write_are_seen_by_the_first_part_of_their_path(world: Worl
 
 def test_what_monitoring_asks_by_four_letter_words_is_no_answer_to_a_client(world: World) -> None:
     world.replica.words[b"mntr"] = lambda *_: b"x" * 20_000
-    world.port._looks = True
+    world.port._is_sampling = True
     asking = world.call()
     asking.say(b"mntr")
     assert asking.read() == b"x" * 20_000
@@ -40,7 +40,7 @@ def test_what_monitoring_asks_by_four_letter_words_is_no_answer_to_a_client(worl
 
 def test_what_a_new_client_asks_first_is_seen_although_its_connection_came_just_before(world: World) -> None:
     world.make(b"/app")
-    world.port._looks = True
+    world.port._is_sampling = True
     caller = world.join()
     caller.say(get_data(1, b"/app"))
     caller.say(get_data(2, b"/app"))

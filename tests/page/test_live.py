@@ -111,7 +111,7 @@ async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writing, "_LINGER_S", 0.5)
-    monkeypatch.setattr(writing, "_LOOK_S", 0.05)
+    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.05)
     async with live_page(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         await listen(browser, nursery)

@@ -47,7 +47,7 @@ def test_the_page_asks_nobody_else_for_anything() -> None:
 def test_the_script_has_every_module_once_after_those_that_it_imports() -> None:
     script = web_page.script("main")
     names = re.findall(r"^const \$(\w+) = \(\(\) => \{$", script, re.MULTILINE)
-    assert sorted([*names, "begin", "first"]) == sorted(module.stem for module in MODULES.glob("*.js"))
+    assert sorted([*names, "loader", "prelude"]) == sorted(module.stem for module in MODULES.glob("*.js"))
     assert not re.search(r"^(import|export) ", script, re.MULTILINE)
     for name, text in zip(names, script.split("\n})();\n"), strict=False):
         assert all(

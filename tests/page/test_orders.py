@@ -251,7 +251,7 @@ async def test_a_subtree_is_copied_moved_exported_and_imported(tmp_path: Path) -
         browser = live.browser()
         assert (await browser.order("copy", path="/a", target="/c"))["count"] == 2
         assert await tree(live.client, "/c") == {"/c": b"1", "/c/b": b"\xff"}
-        assert "lies below it" in (await browser.order("copy", path="/a", target="/a/x"))["error"]
+        assert "is below it" in (await browser.order("copy", path="/a", target="/a/x"))["error"]
         response = await browser.send("GET", "/api/export", {"path": "/c"}, b"")
         lines = b"".join(response.content)  # type: ignore[arg-type]
         await browser.order("copy", path="/a", target="/d", moves=True)

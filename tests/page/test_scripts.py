@@ -44,8 +44,8 @@ def page(browser: Browser) -> Iterator[Page]:
 
 
 def test_what_was_read_of_a_long_list_is_not_taken_for_what_is_there_now(page: Page) -> None:
-    script = f"""async () => {{{web_page.script("folder")}{CHILDREN}
-      const folder = new $folder.Folder("/many", "", () => {{}});
+    script = f"""async () => {{{web_page.script("child_pages")}{CHILDREN}
+      const folder = new $child_pages.ChildPages("/many", "", () => {{}});
       await folder.need(0, names.length);
       names.unshift("first");
       names.pop();
@@ -58,12 +58,12 @@ def test_what_was_read_of_a_long_list_is_not_taken_for_what_is_there_now(page: P
 
 
 def test_a_click_counts_though_the_list_is_drawn_anew_meanwhile(page: Page) -> None:
-    script = f"""() => {{{web_page.script("list")}
+    script = f"""() => {{{web_page.script("virtual_list")}
       window.heard = [];
       const row = () => Object.assign(document.createElement("div"), {{
         textContent: "row", onclick: () => heard.push("click"), ondblclick: () => heard.push("dblclick")
       }});
-      window.list = new $list.LongList({{ height: 20, row }});
+      window.list = new $virtual_list.VirtualList({{ height: 20, row }});
       document.body.append(list.element);
       list.setCount(3);
     }}"""
@@ -80,8 +80,8 @@ def test_a_click_counts_though_the_list_is_drawn_anew_meanwhile(page: Page) -> N
 
 def test_a_row_stays_under_a_second_press_that_comes_before_the_first_has_been_let_go(page: Page) -> None:
     """A busy browser delivers input before its timers."""
-    script = f"""async () => {{{web_page.script("list")}
-      const list = new $list.LongList({{ height: 20, row: () => document.createElement("div") }});
+    script = f"""async () => {{{web_page.script("virtual_list")}
+      const list = new $virtual_list.VirtualList({{ height: 20, row: () => document.createElement("div") }});
       document.body.append(list.element);
       list.setCount(1);
       const row = list.rows.firstChild;
@@ -263,10 +263,10 @@ def test_two_clicks_on_older_show_each_txn_once(page: Page) -> None:
 
 
 def test_a_day_and_a_month_alone_are_a_moment(page: Page) -> None:
-    script = f"""(texts) => {{{web_page.script("moment")}
+    script = f"""(texts) => {{{web_page.script("parse_time")}
       const now = new Date(2026, 2, 5, 12).getTime();
       const days = [new Date(2026, 1, 3), new Date(2026, 2, 1)].map((day) => `@${{day.getTime()}}`);
-      return texts.map((text) => days.indexOf($moment.momentOf(text, now)));
+      return texts.map((text) => days.indexOf($parse_time.momentOf(text, now)));
     }}"""
     assert page.evaluate(script, ["3 Feb", "3 February", "1 mar", "3 moons"]) == [0, 0, 1, -1]
 
@@ -320,7 +320,7 @@ def test_a_file_too_long_to_be_imported_is_not_sent_but_told_of(page: Page) -> N
       let sent = 0;
       window.fetch = async () => (sent++, new Response("{{}}"));
       $about.about.import_bytes_max = 2 ** 20;
-      $writes.bringIn("/a");
+      $writes.importFile("/a");
       const chosen = new DataTransfer();
       chosen.items.add(new File(["x".repeat(3 * 2 ** 20)], "a.jsonl"));
       document.querySelector("input[type=file]").files = chosen.files;
@@ -353,7 +353,7 @@ def test_the_last_hour_is_the_servers_where_the_browsers_clock_is_wrong(page: Pa
       await $about.learn().catch(() => {{}});
       new $changes.ChangesView().undoHour({{ view: "changes", path: "/", at: "", tab: "" }}).click();
       await new Promise((done) => setTimeout(done, 50));
-      return [asked.at(-1), $words.ago(20_000_000 - 60_000)];
+      return [asked.at(-1), $display.ago(20_000_000 - 60_000)];
     }}"""
     assert page.evaluate(script) == ["@16400000", "1 minute ago"]
 
@@ -379,7 +379,7 @@ def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
       for (const is_at_once of [true, false]) {{
         document.body.innerHTML = "";
         window.fetch = async () => new Response(JSON.stringify({{ count: 2, steps: [], ephemerals: 0, is_at_once }}));
-        await $writes.takeBack("Undo", {{ what: "txn", at: "0x1" }});
+        await $writes.undo("Undo", {{ what: "txn", at: "0x1" }});
         said.push(document.querySelector("dialog p").textContent.includes("all at once"));
       }}
       return said;
@@ -500,9 +500,10 @@ def test_a_path_is_copied_where_the_browser_has_no_clipboard_for_the_page(page: 
 
 
 def test_another_view_takes_no_tab_of_a_znode_along(page: Page) -> None:
-    script = f"""() => {{{web_page.script("place")}
+    script = f"""() => {{{web_page.script("router")}
       location.hash = "#/tree/a?at=0x1&tab=history";
-      return [{{ view: "sessions" }}, {{ at: "0x2" }}, {{ path: "/b" }}, {{ view: "gone", tab: "x" }}].map($place.link);
+      const changes = [{{ view: "sessions" }}, {{ at: "0x2" }}, {{ path: "/b" }}, {{ view: "gone", tab: "x" }}];
+      return changes.map($router.link);
     }}"""
     assert page.evaluate(script) == [
         "#/sessions/a?at=0x1",
@@ -535,16 +536,16 @@ def test_what_is_shown_for_long_says_how_long_ago_it_was(page: Page) -> None:
       const said = () => view.element.querySelector("time small").textContent;
       const first = said();
       Date.now = () => 10_000_000 + 3600_000;
-      $words.renewTimes();
+      $display.renewTimes();
       return [first, said()];
     }}"""
     assert page.evaluate(script) == ["just now", "1 hour ago"]
 
 
 def test_the_focus_stays_on_its_row_when_a_long_list_scrolls(page: Page) -> None:
-    script = f"""() => {{{web_page.script("list")}
+    script = f"""() => {{{web_page.script("virtual_list")}
       const row = (index) => Object.assign(document.createElement("a"), {{ href: "#", textContent: index }});
-      const list = new $list.LongList({{ height: 30, row }});
+      const list = new $virtual_list.VirtualList({{ height: 30, row }});
       document.body.replaceChildren(list.element);
       list.setCount(1000);
       list.rows.children[12].focus();
@@ -637,5 +638,5 @@ def test_the_table_of_servers_keeps_its_scroll_position(page: Page) -> None:
 
 def dress(page: Page, *, width: int) -> None:
     page.set_viewport_size({"width": width, "height": 740})
-    for name in ("first", "frame", "parts"):
+    for name in ("critical", "layout", "components"):
         page.add_style_tag(path=Path(zkstore.page.__file__).with_name("web") / f"{name}.css")

@@ -85,7 +85,7 @@ async def test_the_whole_tree_is_not_copied_into_itself(tmp_path: Path) -> None:
         await live.client.create("/a")
         browser = live.browser()
         await browser.order("login", **OWNER)
-        assert "lies below it" in (await browser.order("copy", path="/", target="/x"))["error"]
+        assert "is below it" in (await browser.order("copy", path="/", target="/x"))["error"]
         assert await live.client.children("/") == ["a", "zookeeper"]
 
 
@@ -202,7 +202,7 @@ async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeyp
 
 async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writing, "_LINGER_S", 0.2)
-    monkeypatch.setattr(writing, "_LOOK_S", 0.02)
+    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.02)
     async with live_page(tmp_path / "data") as live:
         page = live.opened.page
         assert live.opened.sessions is not None

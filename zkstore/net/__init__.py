@@ -1,8 +1,9 @@
-"""The network: the bytes that go to and from clients and other servers (`peers`).
+"""Networking: sockets, TLS, and the limits on connections.
 
-Belongs here: sockets, accepting, receiving, sending, closing, and the bounds on them. Does not: what bytes mean
-(`replica`), and when to stop (`server`). `http` is a separate server for people and monitoring.
+    clients/    the client port, a single reactor that serves all clients; start with `client_port`
+    peers/      the peer port, which connects the servers of an ensemble
+    http/       the HTTP server for the web UI, admin commands and monitoring
+    tls/        certificates, key stores, and TLS over memory buffers
 
-Read `client_port`, the reactor that serves all clients of one server, with `connection`, `acceptor` and `listeners`;
-then `certificates` (files made into TLS contexts), `tls_channel` (one connection's TLS) and `client_tls`.
+This package moves bytes. `replica` interprets them, and `server` decides when a port starts and stops.
 """

@@ -1,7 +1,7 @@
-"""Accepts connections on the listening sockets of one port, within that port's poller.
+"""Accepts connections on a port's listening sockets, using that port's poller.
 
-If the system has no resources for another connection, accepting pauses. Open connections go on, new ones wait in the
-system's queue, and the log says so every ten seconds while it lasts.
+When the system runs out of descriptors or memory, accepting pauses. Open connections continue, new ones wait in the
+kernel's backlog, and an error is logged every ten seconds.
 """
 
 from __future__ import annotations
@@ -20,34 +20,37 @@ logger = logging.getLogger(__name__)
 
 _ACCEPTS_PER_TURN: Final = 64
 _PAUSE_MS: Final = 500
-_COMPLAIN_EVERY_MS: Final = 10_000
-_NOTHING_LEFT: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_LOG_INTERVAL_MS: Final = 10_000
+_OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 Accepted = tuple[socket.socket, Any, Encryption]
-"""A connection, the address of the other end as its family has it, and what it is to speak."""
+"""An accepted socket, the remote address in its family's format, and the encryption that the listener expects."""
 
 
 class Acceptor:
-    """Accepts for one port. `complaint` begins the log line about a pause; `failpoint` is called before each accept."""
+    """The accepting side of one port.
+
+    `complaint` is the start of the log line about a pause. `failpoint` is called before each accept.
+    """
 
     def __init__(self, poller: system.Poller, complaint: str, failpoint: Callable[[], None]) -> None:
         self._poller = poller
         self._complaint = complaint
         self._failpoint = failpoint
         self._listeners: dict[int, Listener] = {}
-        self._again_ms: int | None = None
-        self._complaints = Repetition(_COMPLAIN_EVERY_MS)
+        self._resume_ms: int | None = None
+        self._log_throttle = Repetition(_LOG_INTERVAL_MS)
 
     @property
     def listeners(self) -> list[Listener]:
-        """The listeners at which connections are accepted."""
+        """The current listeners."""
         return list(self._listeners.values())
 
     def __contains__(self, descriptor: int) -> bool:
         return descriptor in self._listeners
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:
-        """Accept at these alone; listeners that are not among them are closed."""
+        """Replace the set of listeners, and close those that are no longer in it."""
         wanted = {listener.socket.fileno(): listener for listener in listeners}
         for descriptor, listener in self._listeners.items():
             if descriptor not in wanted:
@@ -56,15 +59,15 @@ class Acceptor:
         for descriptor, listener in wanted.items():
             if descriptor not in self._listeners:
                 listener.socket.setblocking(False)
-                self._poller.register(descriptor, 0 if self._again_ms is not None else system.READABLE)
+                self._poller.register(descriptor, 0 if self._resume_ms is not None else system.READABLE)
         self._listeners = wanted
 
     def close(self) -> None:
-        """Accept nothing more."""
+        """Close all listeners."""
         self.listen_on(())
 
     def accept(self, descriptor: int, now_ms: int) -> Iterator[Accepted]:
-        """Accept connections that wait at one of the listeners."""
+        """Accept a batch of the connections that are waiting at one listener."""
         listener = self._listeners[descriptor]
         for _ in range(_ACCEPTS_PER_TURN):
             try:
@@ -73,11 +76,11 @@ class Acceptor:
             except BlockingIOError:
                 return
             except OSError as error:
-                if error.errno in _NOTHING_LEFT:
+                if error.errno in _OUT_OF_RESOURCES:
                     self._pause(error, now_ms)
                     return
-                continue  # This one connection was gone before it was accepted.
-            if not address:  # macOS hands out a connection that was reset, without its address.
+                continue  # This connection was aborted before it could be accepted.
+            if not address:  # macOS returns a connection that was already reset, without its address.
                 accepted.close()
                 continue
             if (host := unmapped(address[0])) != address[0]:
@@ -86,18 +89,19 @@ class Acceptor:
 
     def _pause(self, error: OSError, now_ms: int) -> None:
         text = f"{self._complaint}: {error.strerror}; raise the limit on open files (ulimit -n)"
-        if self._complaints.may_say(text, now_ms):
+        if self._log_throttle.may_say(text, now_ms):
             logger.error("%s", text)
-        self._again_ms = now_ms + _PAUSE_MS
+        self._resume_ms = now_ms + _PAUSE_MS
         self._watch(0)
 
     def tick(self, now_ms: int) -> None:
-        """Time has passed: accept again after a pause."""
-        for text, count in self._complaints.due(now_ms):
+        """Log the suppressed errors, and resume accepting once a pause is over."""
+        for text, count in self._log_throttle.due(now_ms):
             logger.error("%d more times: %s", count, text)
-        if self._again_ms is not None and now_ms >= self._again_ms:
-            self._again_ms = None
-        if self._again_ms is None:  # Also without a pause: after `system.listen_again` the poller has to be told anew.
+        if self._resume_ms is not None and now_ms >= self._resume_ms:
+            self._resume_ms = None
+        # Do this even without a pause: after `system.listen_again`, the poller's registration must be renewed.
+        if self._resume_ms is None:
             self._watch(system.READABLE)
 
     def _watch(self, events: int) -> None:

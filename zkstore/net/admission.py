@@ -1,15 +1,13 @@
-"""The client port's limits on connections, and which connection makes room when there are too many.
+"""Enforces the client port's connection limits, and evicts dead connections to make room.
 
-A client whose machine was switched off or cut from the network leaves connections that look as alive as any, until its
-session expires. When it comes back they would keep it out. So where an address has used up its connections, one that
-is gone makes room:
+When a client's machine loses power or network, its connections look alive until their sessions expire, and would lock
+the client out when it returns. So when an address reaches its limit, the port looks for a dead connection to close:
 
-    the client has shut its side, or ours is shut          it needs no place any more
-    silent for two thirds of its session's timeout         a client that hears nothing for so long hangs up by itself
-    any other                                              the system asks whether the client is there, and hangs up
-                                                           for it; that takes up to three seconds
+    either side has shut down the connection            dead
+    idle for two thirds of the session timeout          dead: a live client would have disconnected by now
+    any other connection                                TCP keepalive probes it, which takes up to three seconds
 
-The session itself lives on, and may go on at another connection.
+The session survives the eviction, and the client can resume it on another connection.
 """
 
 from __future__ import annotations
@@ -21,20 +19,22 @@ from typing import Final
 from zkstore.net import tcp_state
 from zkstore.net.connection import Connection, PortSettings
 
-_LOOK_EVERY_MS: Final = 100
-"""Searching thousands of connections takes milliseconds, and a refused client may come back at once."""
+_SCAN_INTERVAL_MS: Final = 100
+"""The minimum time between scans. A scan of thousands of connections takes milliseconds, and refused clients may retry
+immediately.
+"""
 
 
 @dataclass(slots=True)
 class _Address:
-    """One address's connections. `look_again_ms` delays the next search after one that found no dead client."""
+    """The connections from one address. `next_scan_ms` delays the next scan after one that found no dead client."""
 
     connections: set[Connection] = field(default_factory=set)
-    look_again_ms: int = 0
+    next_scan_ms: int = 0
 
 
 class Admission:
-    """The connections of one port, by address; `drop` closes one, for the reason that it is given, and reports it."""
+    """Counts one port's connections by address. `drop` closes a connection and logs the given reason."""
 
     def __init__(self, settings: PortSettings, drop: Callable[[Connection, str], None]) -> None:
         self._settings = settings
@@ -43,62 +43,62 @@ class Admission:
         self._by_host: dict[str, _Address] = {}
 
     def enter(self, connection: Connection) -> None:
-        """Count a connection that has been opened."""
+        """Count a newly opened connection."""
         self._count += 1
         self._by_host.setdefault(connection.conversation.peer[0], _Address()).connections.add(connection)
 
     def leave(self, connection: Connection) -> None:
-        """Stop counting a connection that has been closed."""
+        """Stop counting a closed connection."""
         self._count -= 1
         host = connection.conversation.peer[0]
-        inside = self._by_host[host].connections
-        inside.remove(connection)
-        if not inside:
+        connections = self._by_host[host].connections
+        connections.remove(connection)
+        if not connections:
             del self._by_host[host]
 
     def refusal(self, host: str, now_ms: int) -> str | None:
-        """Why an address may open no further connection; None if it may, or if a dead connection has made room."""
+        """Return the reason to refuse a connection from `host`, or None to admit it. May evict a dead connection."""
         refusal = self._too_many(host)
         if refusal is None or host not in self._by_host:
             return refusal
-        gone = _find_gone(self._by_host[host], now_ms)
-        if gone is None:
+        dead = _find_dead(self._by_host[host], now_ms)
+        if dead is None:
             return refusal
-        self._drop(gone, "its client is gone, and a new client from the same address needs the slot")
+        self._drop(dead, "its client is gone, and a new client from the same address needs the slot")
         return self._too_many(host)
 
     def _too_many(self, host: str) -> str | None:
         settings, count = self._settings, self._count
-        most = settings.connections_per_address_max
-        if most and host in self._by_host and len(self._by_host[host].connections) >= most:
-            return f"there are already {most} connections from this address (maxClientCnxns)"
-        most = settings.connections_max
-        if most and count >= most:
-            return f"there are already {most} connections in all (maxCnxns)"
-        most = settings.descriptors_max
-        if most and count >= most:
-            return f"there are already {most} connections in all; raise the limit on open files (ulimit -n)"
+        limit = settings.connections_per_address_max
+        if limit and host in self._by_host and len(self._by_host[host].connections) >= limit:
+            return f"there are already {limit} connections from this address (maxClientCnxns)"
+        limit = settings.connections_max
+        if limit and count >= limit:
+            return f"there are already {limit} connections in all (maxCnxns)"
+        limit = settings.descriptors_max
+        if limit and count >= limit:
+            return f"there are already {limit} connections in all; raise the limit on open files (ulimit -n)"
         return None
 
 
-def _find_gone(address: _Address, now_ms: int) -> Connection | None:
-    """The connection whose client has been gone for longest.
+def _find_dead(address: _Address, now_ms: int) -> Connection | None:
+    """Return the dead connection that has been idle the longest.
 
-    If none is known to be gone, switch on keepalive probes.
+    If no connection is known to be dead, enable keepalive probes and return None.
     """
-    if now_ms < address.look_again_ms:
+    if now_ms < address.next_scan_ms:
         return None
-    silences = {connection: _silence_ms(connection) for connection in address.connections}
+    silences = {connection: _dead_for_ms(connection) for connection in address.connections}
     longest = max(silences, key=silences.__getitem__)
     if silences[longest]:
         return longest
-    address.look_again_ms = now_ms + _LOOK_EVERY_MS
+    address.next_scan_ms = now_ms + _SCAN_INTERVAL_MS
     tcp_state.probe(connection.socket for connection in address.connections)
     return None
 
 
-def _silence_ms(connection: Connection) -> int:
-    """For how long its client has said nothing, if that means that it is gone; else 0."""
+def _dead_for_ms(connection: Connection) -> int:
+    """Return how long a dead connection has been idle (at least 1), or 0 if it may still be alive."""
     silence_ms = tcp_state.silence_ms(connection.socket)
     is_silent = silence_ms > connection.conversation.timeout_ms * 2 // 3 > 0
     return max(silence_ms, 1) if is_silent or not tcp_state.is_open(connection.socket) else 0

@@ -1,7 +1,7 @@
-"""Finds the leader among Apache's servers: only that one listens at its port for other servers, and says its epoch.
+"""Finds the leader of an Apache ZooKeeper ensemble, and connects to it as a learner.
 
-A leader that hangs, or that has lost its place and does not know yet, may listen beside the new one. So all are dialled
-at once, and of those that answer the one with the highest epoch leads.
+Only a leader listens on its quorum port, and it announces its epoch there. A hung or deposed leader may still be
+listening alongside the new one. So all servers are dialled concurrently, and the reply with the highest epoch wins.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from zkstore.net.tls_channel import is_hang_up
 from zkstore.wire import jute
 from zkstore.zab.membership import Member
 
-_DIAL_S: Final = 2.0
-_ANSWER_S: Final = 10.0
-_OTHERS_S: Final = 0.2
-"""How long to wait for a second answer after the first."""
+_DIAL_TIMEOUT_S: Final = 2.0
+_REPLY_TIMEOUT_S: Final = 10.0
+_SECOND_LEADER_WAIT_S: Final = 0.2
+"""How long to wait for a second leader's reply after the first has arrived."""
 
-_AGAIN_S: Final = 0.5
+_RETRY_S: Final = 0.5
 
-_LEADERS_BEGIN: Final = jute.int32(packets.LEADER_INFO)
+_LEADER_INFO_PREFIX: Final = jute.int32(packets.LEADER_INFO)
 _TLS_ALERT: Final = b"\x15\x03"
 
 
 class Failure(NamedTuple):
-    """Why one server is not the leader. If it `is_out_of_reach`, it did not accept the connection."""
+    """Why one server is not the leader. `is_unreachable` means that it did not accept the connection."""
 
     dialler: Dialler
     reason: str
@@ -44,10 +44,10 @@ class Failure(NamedTuple):
 
 
 class NoLeaderError(ProtocolError):
-    """None of the servers has said that it leads; the text has the reason of each.
+    """No server claimed to be the leader. The message lists the reason for each server.
 
     Attributes:
-        failures: one for each server.
+        failures: one entry per server.
     """
 
     def __init__(self, failures: Sequence[Failure]) -> None:
@@ -56,13 +56,13 @@ class NoLeaderError(ProtocolError):
 
 
 class Proof(NamedTuple):
-    """What both sides prove themselves by.
+    """The TLS and SASL credentials for connecting to Apache's servers.
 
     Attributes:
-        context: for TLS; None where none is spoken.
-        checks_names: whether a server has to have a certificate for the host that is dialled.
-        login: begins a log-in; None where none is wanted.
-        is_enough: a leader has let this server in by it.
+        context: the TLS context, or None for plaintext.
+        checks_names: whether the server's certificate must match the dialled host.
+        login: starts a SASL login, or None to skip it.
+        were_accepted: whether a leader has accepted these credentials before.
     """
 
     context: ssl.SSLContext | None = None
@@ -73,7 +73,7 @@ class Proof(NamedTuple):
 
 @dataclass(slots=True)
 class ApacheLink:
-    """A connection to a server that leads, or says so; what it has said since is in the interpreter."""
+    """A connection to a server that claims to be the leader. `interpreter` holds what it has sent so far."""
 
     server_id: int
     name: str
@@ -88,33 +88,34 @@ async def find_leader(servers: Sequence[Member], interpreted: Callable[[], Inter
     leading: set[int] = set()
     has_found = trio.Event()
 
-    async def ask(number: int, server: Member) -> None:
-        """Keep asking while another server hangs: that one may have led, and this one may have taken its place
-        meanwhile.
+    async def keep_probing(number: int, server: Member) -> None:
+        """Probe one server until it claims to lead or every server has been tried.
+
+        Retrying matters while another server hangs: that one may be the old leader, and this one its successor.
         """
-        dialler = Dialler([(address.host, address.peer_port) for address in server.addresses], _DIAL_S)
+        dialler = Dialler([(address.host, address.peer_port) for address in server.addresses], _DIAL_TIMEOUT_S)
         while number not in leading:
             try:
-                links.append(await _ask(server.server_id, dialler, interpreted(), proof))
+                links.append(await _probe(server.server_id, dialler, interpreted(), proof))
                 leading.add(number)
                 has_found.set()
             except (OSError, ProtocolError) as error:
                 text = str(error).removeprefix(f"{server.addresses[0].host}: ")
                 reasons[number] = Failure(dialler, text, isinstance(error, OSError))
             if len(leading | reasons.keys()) == len(servers):
-                asking.cancel_scope.cancel()
-            await trio.sleep(_AGAIN_S)
+                probing.cancel_scope.cancel()
+            await trio.sleep(_RETRY_S)
 
     async def wait_for_others() -> None:
         await has_found.wait()
-        await trio.sleep(_OTHERS_S)
+        await trio.sleep(_SECOND_LEADER_WAIT_S)
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait_for_others)
-        async with trio.open_nursery() as asking:
+        async with trio.open_nursery() as probing:
             for number, server in enumerate(servers):
-                asking.start_soon(ask, number, server)
+                probing.start_soon(keep_probing, number, server)
         nursery.cancel_scope.cancel()
     if not links:
         raise NoLeaderError([reasons[number] for number in sorted(reasons)])
@@ -124,14 +125,14 @@ async def find_leader(servers: Sequence[Member], interpreted: Callable[[], Inter
     return links[-1]
 
 
-async def _ask(server_id: int, dialler: Dialler, interpreter: Interpreter, proof: Proof) -> ApacheLink:
-    """A connection to that server, which says that it leads. Raises OSError and ProtocolError, with the reason."""
+async def _probe(server_id: int, dialler: Dialler, interpreter: Interpreter, proof: Proof) -> ApacheLink:
+    """Connect to a server and read its epoch. Raises OSError or ProtocolError if it is not the leader."""
     dialled = await dialler.dial()
     stream: trio.abc.Stream = trio.SocketStream(trio.socket.from_stdlib_socket(dialled.socket))
     if proof.context is not None:
         stream = trio.SSLStream(stream, proof.context, server_hostname=dialled.host)
     try:
-        with trio.move_on_after(_ANSWER_S):
+        with trio.move_on_after(_REPLY_TIMEOUT_S):
             if isinstance(stream, trio.SSLStream) and proof.checks_names:
                 await _check_name(stream, dialled.host)
             if proof.login is not None:
@@ -142,26 +143,27 @@ async def _ask(server_id: int, dialler: Dialler, interpreter: Interpreter, proof
             while not interpreter.epoch:
                 data = bytes(await stream.receive_some())
                 if not data:
-                    raise PeerMessageError(_turned_away(proof))
+                    raise PeerMessageError(_closed_reason(proof))
                 begin = begin or data
-                if not _LEADERS_BEGIN.startswith(begin[: len(_LEADERS_BEGIN)]):
-                    raise PeerMessageError(_no_leader(begin))
+                if not _LEADER_INFO_PREFIX.startswith(begin[: len(_LEADER_INFO_PREFIX)]):
+                    raise PeerMessageError(_wrong_protocol_reason(begin))
                 interpreter.feed(data)
         if not interpreter.epoch:
-            raise PeerMessageError(_silent(proof))
+            raise PeerMessageError(_timeout_reason(proof))
     except trio.BrokenResourceError as error:
         await trio.aclose_forcefully(stream)
-        is_turned_away = proof.context is not None and is_hang_up(error.__cause__)
-        raise PeerMessageError(_turned_away(proof) if is_turned_away else break_reason(error)) from error
+        is_rejected = proof.context is not None and is_hang_up(error.__cause__)
+        raise PeerMessageError(_closed_reason(proof) if is_rejected else break_reason(error)) from error
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise
     return ApacheLink(server_id, dialler.text, stream, interpreter)
 
 
-def _turned_away(proof: Proof) -> str:
-    """Apache's servers do not say why they close a connection, so the message lists every possible reason."""
-    if proof.is_enough:  # Something between that takes connections for a server that does not listen, as Docker does.
+def _closed_reason(proof: Proof) -> str:
+    """List the possible reasons for a closed connection, because Apache's servers do not give one."""
+    # A proxy, such as Docker's, accepts connections even when the server behind it is not listening.
+    if proof.is_enough:
         return "it closes the connection without an answer: it does not lead"
     reasons = [
         "it wants TLS (sslQuorum)"
@@ -173,7 +175,7 @@ def _turned_away(proof: Proof) -> str:
     return f"it closes the connection without an answer. Either {', or '.join(reasons)}"
 
 
-def _no_leader(begin: bytes) -> str:
+def _wrong_protocol_reason(begin: bytes) -> str:
     if begin.startswith(_TLS_ALERT):
         return "it speaks TLS: set sslQuorum=true, and copy the ssl.quorum.* settings from that server"
     if MAGIC.encode() in begin[:32]:
@@ -184,17 +186,17 @@ def _no_leader(begin: bytes) -> str:
     return f"it is not a ZooKeeper server (it answers {begin[:20]!r}): name the first port of a server.N line"
 
 
-def _silent(proof: Proof) -> str:
+def _timeout_reason(proof: Proof) -> str:
     reasons = [
         *([] if proof.context is None else ["TLS (sslQuorum)"]),
         *([] if proof.login is None else ["log-in (zkstore.observeUser)"]),
     ]
     unexpected = f", or expects no {' and no '.join(reasons)}" if reasons else ""
-    return f"it accepts the connection but has not answered within {_ANSWER_S:g} s: it hangs{unexpected}"
+    return f"it accepts the connection but has not answered within {_REPLY_TIMEOUT_S:g} s: it hangs{unexpected}"
 
 
 def break_reason(error: trio.BrokenResourceError) -> str:
-    """Why a connection broke. What went wrong with TLS stands in the cause, and trio's own text is empty then."""
+    """Return why a connection broke. For TLS errors trio's own message is empty, and the cause has the details."""
     cause = error.__cause__
     if isinstance(cause, ssl.SSLError):
         return f"TLS: {PeerTls.complaint(cause)}"
@@ -202,7 +204,7 @@ def break_reason(error: trio.BrokenResourceError) -> str:
 
 
 async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> None:
-    """Raises PeerMessageError and trio.BrokenResourceError."""
+    """Verify that the server's certificate matches `host`. Raises PeerMessageError or trio.BrokenResourceError."""
     await stream.do_handshake()
     names = CertificateNames.of(stream.getpeercert() or {})
     if not names.fit(host):
@@ -213,7 +215,7 @@ async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> Non
 
 
 async def _log_in(stream: trio.abc.Stream, login: QuorumLogin) -> bytes:
-    """What came after the log-in. Raises PeerMessageError and trio.BrokenResourceError."""
+    """Log in, and return any bytes that followed the exchange. Raises PeerMessageError or trio.BrokenResourceError."""
     while not login.is_done:
         outgoing, login.outgoing = login.outgoing, b""
         await stream.send_all(outgoing)

@@ -1,7 +1,7 @@
-"""Makes TLS contexts of the server's certificate and trust files, and makes them again when the files change.
+"""Builds TLS contexts from the server's key and trust stores, and reloads them when the files change.
 
-Errors name the setting as a zoo.cfg has it, the file, and the remedy. A file that is replaced by something that does
-not fit changes nothing: new connections get the last good certificate, and the log says why.
+Error messages name the zoo.cfg setting, the file and the fix. If a file is replaced by an invalid one, new connections
+keep getting the last good certificate, and the error is logged.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 
 
 class SettingNames(NamedTuple):
-    """What the settings are called; "" where a port has no such setting."""
+    """The names of one port's TLS settings, for error messages. "" means that the port has no such setting."""
 
     key_store: str
     key_file: str
@@ -54,7 +54,7 @@ CLIENTS_NAMES: Final = SettingNames(
     versions="ssl.enabledProtocols",
     ciphers="ssl.ciphersuites",
 )
-"""The settings of the client port."""
+"""The client port's setting names."""
 
 PEERS_NAMES: Final = SettingNames(
     key_store="ssl.quorum.keyStore.location",
@@ -69,7 +69,7 @@ PEERS_NAMES: Final = SettingNames(
     versions="ssl.quorum.enabledProtocols",
     ciphers="ssl.quorum.ciphersuites",
 )
-"""The settings of the peer port."""
+"""The peer port's setting names."""
 
 METRICS_NAMES: Final = SettingNames(
     key_store="metricsProvider.ssl.keyStore.location",
@@ -84,14 +84,14 @@ METRICS_NAMES: Final = SettingNames(
     versions="metricsProvider.ssl.enabledProtocols",
     ciphers="metricsProvider.ssl.ciphersuites",
 )
-"""The settings of the port for Prometheus."""
+"""The Prometheus port's setting names."""
 
 _TLS_1_3_CIPHERS: Final = frozenset(
     {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
     | {"TLS_AES_128_CCM_SHA256", "TLS_AES_128_CCM_8_SHA256"}
 )
 _NO_CIPHER: Final = "TLS_EMPTY_RENEGOTIATION_INFO_SCSV"
-"""Java lists this signal among its ciphers."""
+"""A signalling value that Java lists among its cipher suites, although it is not a cipher."""
 
 _VERIFY_MODES: Final = {
     ClientAuth.NEED: ssl.CERT_REQUIRED,
@@ -102,20 +102,20 @@ _VERIFY_MODES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """Where the files are (see `key_stores` for their kinds), and what may be agreed on.
+    """One port's TLS files (`key_stores` lists the formats), protocol versions and ciphers.
 
     Attributes:
-        certificate_file: our certificate, then those between it and the root; the private key, too, unless
-            `key_file` has it.
-        key_password, key_password_file: what opens the private key, or a file that says so; the file wins.
-        ca_file: the authorities whose certificates are accepted; None trusts nobody.
-        ca_password, ca_password_file: what opens that, where it is a store of Java.
-        crl_file: certificates that were revoked, one list for each authority that issues clients' certificates.
-        ciphers: by their standard names (`TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`); empty is OpenSSL's choice.
-        checks_names: whether a server that is dialled must have a certificate for the host that is dialled.
-        checks_callers: whether one that calls must have a certificate for the host that it belongs to; see
-            `peers.calls.Vouching`.
-        names: what the settings are called, for messages.
+        certificate_file: the server's certificate followed by its intermediates. It also holds the private key, unless
+        `key_file` is set.
+        key_password, key_password_file: the private key's password, or a file that holds it. The file takes precedence.
+        ca_file: the trusted certificate authorities. None trusts no authority.
+        ca_password, ca_password_file: the password of `ca_file`, if that is a Java key store.
+        crl_file: revocation lists, one for each authority that issues client certificates.
+        ciphers: standard names, such as `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`. Empty means OpenSSL's defaults.
+        checks_names: whether a dialled server's certificate must match the dialled host.
+        checks_callers: whether a connecting server's certificate must match its host; see
+        `peers.connector.HostnameVerifier`.
+        names: the names of these settings, for error messages.
     """
 
     certificate_file: Path
@@ -135,20 +135,19 @@ class TlsSettings:
 
     @property
     def files(self) -> list[Path]:
-        """All files that the settings name."""
+        """All files that these settings refer to."""
         keys = self.certificate_file, self.key_file, self.key_password_file
         every = (*keys, self.ca_file, self.ca_password_file, self.crl_file)
         return [path for path in every if path is not None]
 
 
 class Certificates:
-    """The TLS contexts for the next connection. Raises ConfigError if the files do not fit at the start.
+    """The current TLS contexts for new connections. The constructor raises ConfigError if the files are invalid.
 
     Attributes:
-        context: for connections that are accepted.
-        dialling_context: for those that are dialled; None unless `dials`.
-        checks_names, checks_callers: copied from the settings; the connection makes these checks once it has the
-            certificate.
+        context: the context for accepted connections.
+        dialling_context: the context for outgoing connections, or None unless `dials` is set.
+        checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
     """
 
     def __init__(self, settings: TlsSettings, *, dials: bool = False) -> None:
@@ -159,13 +158,13 @@ class Certificates:
         self.context, self.dialling_context = self._load()
 
     async def watch(self) -> None:
-        """Look at the files every few seconds, until cancelled."""
+        """Check the files for changes every few seconds, until cancelled."""
         while True:
             await trio.sleep(LOOK_EVERY_S)
             self.refresh()
 
     def refresh(self, *, even_if_unchanged: bool = False) -> None:
-        """Read the files again if one has changed; connections that are open keep what they agreed on."""
+        """Reload the files if any has changed. Open connections are not affected."""
         if not self._files.has_changed() and not even_if_unchanged:
             return
         try:
@@ -178,15 +177,16 @@ class Certificates:
             )
 
     def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
-        """Load the contexts for both directions; if one fails, neither is used."""
+        """Load the contexts for both directions. If either fails, neither is used."""
         return load_context(self._settings), load_context(self._settings, dials=True) if self._dials else None
 
 
 def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContext:
-    """The context of a server, or of one that dials another server. Raises ConfigError."""
+    """Build a server context, or a client context if `dials` is set. Raises ConfigError."""
     names = settings.names
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
-    # Clients stay for hours; resuming would save nothing, and would let a session outlive a certificate.
+    # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
+    # session outlive its certificate.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if not dials:
         context.num_tickets = 0
@@ -204,7 +204,7 @@ def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContex
     if settings.crl_file is not None:
         load_trust(context, _key_file(settings.crl_file, names.crl_file, names, None, None), REVOCATIONS)
         context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-    # As in Java, whatever is trusted is trusted for itself, not only if it is a root.
+    # As in Java, every certificate in the trust store is a trust anchor, even if it is not a root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if dials:
         context.check_hostname = False  # See `Certificates.checks_names`.
@@ -226,15 +226,15 @@ def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> None:
 def _key_file(
     path: Path, setting: str, names: SettingNames, password: str | None, password_file: Path | None
 ) -> KeyFile:
-    """`setting` names the file. Its password comes from the settings of the store that it belongs to."""
+    """Describe the file that `setting` names, with the password settings of the store that it belongs to."""
     label = f"{setting}={path}"
-    of_trust = setting == names.trust_store
+    is_trust_store = setting == names.trust_store
     name, file_name = (
-        (names.trust_password, names.trust_password_file) if of_trust else (names.password, names.password_file)
+        (names.trust_password, names.trust_password_file) if is_trust_store else (names.password, names.password_file)
     )
 
-    def ask() -> str:
-        """The password; a password file takes precedence, as in Java."""
+    def get_password() -> str:
+        """Return the password. As in Java, a password file takes precedence."""
         if password_file is not None:
             return read_password(password_file, file_name)
         if password is None:
@@ -243,19 +243,19 @@ def _key_file(
         return password
 
     has_password = bool(password) or password_file is not None
-    return KeyFile(path, label, ask, f"{name} or passwordPath" if file_name else name, has_password)
+    return KeyFile(path, label, get_password, f"{name} or passwordPath" if file_name else name, has_password)
 
 
-# --- what may be agreed on ------------------------------------------------------------------------
+# --- versions and ciphers -------------------------------------------------------------------------
 
 
 def agree_on(
     context: ssl.SSLContext, versions: frozenset[ssl.TLSVersion], ciphers: tuple[str, ...], names: SettingNames
 ) -> None:
-    """Limit the versions and ciphers of `context`; see `TlsSettings`. Raises ConfigError."""
+    """Restrict the versions and ciphers of `context`; see `TlsSettings`. Raises ConfigError."""
     if ciphers:
         usable = _usable(ciphers, names)
-        # Each version has ciphers of its own, so a version for which none is named is not spoken.
+        # Each TLS version has its own cipher suites, so a version without any configured suite is disabled.
         versions = frozenset(version for version in versions if usable.get(version))
         if not versions:
             raise ConfigError(f"{names.ciphers}: none of these ciphers fits a version in {names.versions}; name others")
@@ -268,7 +268,7 @@ def agree_on(
 
 
 def _usable(ciphers: tuple[str, ...], names: SettingNames) -> dict[ssl.TLSVersion, list[str]]:
-    """The ciphers that OpenSSL has, by version. The others are logged; raises ConfigError if none is left."""
+    """Return the supported ciphers by TLS version, and log the others. Raises ConfigError if none is left."""
     probe = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     probe.set_ciphers("ALL:COMPLEMENTOFALL")
     known = {cipher["name"] for cipher in probe.get_ciphers()}
@@ -287,7 +287,7 @@ def _usable(ciphers: tuple[str, ...], names: SettingNames) -> dict[ssl.TLSVersio
 
 
 def _limit_tls_1_3(context: ssl.SSLContext, ciphers: list[str], names: SettingNames) -> None:
-    """`set_ciphers` does not reach TLS 1.3, and Python has no other call for it before 3.15."""
+    """Restrict the TLS 1.3 cipher suites. `set_ciphers` does not affect them, and Python has no API before 3.15."""
     listed = ":".join(ciphers)
     if hasattr(context, "set_ciphersuites"):
         context.set_ciphersuites(listed)
@@ -309,7 +309,10 @@ def _limit_tls_1_3(context: ssl.SSLContext, ciphers: list[str], names: SettingNa
 
 
 def openssl_name(standard_name: str) -> str:
-    """`TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` as OpenSSL calls it: `ECDHE-RSA-AES128-GCM-SHA256`."""
+    """Convert a standard cipher name to OpenSSL's name.
+
+    For example, `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` becomes `ECDHE-RSA-AES128-GCM-SHA256`.
+    """
     exchange, _, cipher = standard_name.removeprefix("TLS_").removeprefix("SSL_").partition("_WITH_")
     cipher = re.sub(r"^(AES|ARIA|CAMELLIA)_(128|256)", r"\1\2", cipher)
     cipher = (

@@ -1,19 +1,18 @@
-"""The client port: one reactor that serves all clients of one server.
+"""The client port: a single reactor that serves all of a server's clients.
 
-One trio task owns an epoll descriptor of its own and awaits it as a whole; then it receives, hands bytes to the
-conversations, and sends, for every socket that is ready, in one plain loop. Measured on 2 cores with 100-byte reads:
-a trio task per connection serves 27,000 requests/s at 100 connections and 15,000 at 1,000; this loop serves 78,000 to
-104,000, and over 450,000 where clients pipeline.
+One trio task owns an epoll descriptor and awaits it as a whole. It then loops over the ready sockets: it receives,
+passes the bytes to each client's connection, and sends the replies. This is several times faster than a trio task per
+connection.
 
-While requests keep coming, the loop does not go back to trio after each of them, which would cost some 50 us: it
-waits in its own epoll for a millisecond, a few while the disk is writing, and lets trio's other tasks run every few.
+Returning to trio costs more than a request does, so a busy port stays in its own loop. It waits in epoll for a
+millisecond (a few while the disk is writing), and yields to other trio tasks every few milliseconds.
 
-Connections are served in cohorts: one receives for all, then all are answered, then one sends to all. Each of the three
-runs through more code than the processor's nearest caches hold, so that a thousand clients that wait for each answer
-are served 1.2 to 1.4 times as fast as one after the other, and a hundred 1.1 times.
+Ready connections are served in batches: receive from all, process all, then send to all. Each of these phases runs more
+code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
 
-The order within one turn matters: first all input, so that the writes in it share one group commit; then what the disk
-has finished, which arrives through another descriptor in the same epoll set; then `after_input` and the answers.
+The order within a turn (one iteration of the loop) matters. All input comes first, so that its writes share one group
+commit. Disk completions come next, through another descriptor in the same epoll set. `after_input` and the resulting
+replies come last.
 """
 
 from __future__ import annotations
@@ -56,19 +55,19 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _EVENTS_PER_TURN: Final = 1024
-_COHORT: Final = 32  # connections served together
-_COHORT_MIN: Final = 4
+_BATCH_MAX: Final = 32  # connections per batch
+_BATCH_MIN: Final = 4
 _JOINED_BYTES_MAX: Final = 256 << 10
-_FRAMES_AT_ONCE: Final = 1024  # the most that one sendmsg takes
-_TURN_BEFORE_TRIO_S: Final = 0.004  # other trio tasks wait for at most this long while the port is busy
-_AWAKE_S: Final = 0.00006
-_SLEEPS_MAX: Final = 255  # between two attempts to stay awake
-_DRAIN_MS: Final = 2_000  # how long a client may take to read the last answers of an ended conversation
+_FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
+_TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
+_BUSY_POLL_S: Final = 0.00006
+_SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
+_DRAIN_MS: Final = 2_000  # how long a client may take to read the last replies of an ended connection
 _SWEEP_MS: Final = 500
-_LAST_RECEIVES_MAX: Final = 64  # more than a socket's buffer holds; a client that sends even more is reset
+_LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
-# Each would cost 70 ns as an attribute of its class, in Python 3.11, several times a request.
+# Looking up an enum member is slow, and the loop needs these several times per request.
 _SERVING: Final = ConversationState.SERVING
 _ENDED: Final = ConversationState.ENDED
 _IN: Final = system.READABLE
@@ -78,12 +77,14 @@ quick.bind(Connection=Connection, RECEIVE_BYTES=limits.RECEIVE_BYTES)
 
 
 class ClientPort:
-    """Serves the clients that connect to `listeners` until it is cancelled or stopped.
+    """Serves the clients that connect to `listeners`, until it is cancelled or stopped.
 
-    `clock` sets the replica's times; it is called once a turn. `after_input` is called once a turn, after all input;
-    `before_wait` when no more input is there: it returns for how many seconds to wait, 0 to look again at once.
-    That answer holds while nothing but reads come, which spares a client that waits for each one a call and a poll.
-    `certificates` identify the server over TLS.
+    Args:
+        clock: updates the replica's time. It is called once per turn.
+        after_input: called once per turn, after all input has been processed.
+        before_wait: called when there is no more input. It returns the seconds to wait, or 0 to poll again immediately.
+        The result is reused while only reads arrive, which saves a call and a poll per synchronous read.
+        certificates: the server's TLS certificates.
     """
 
     def __init__(
@@ -107,51 +108,52 @@ class ClientPort:
         self._before_wait = before_wait
         self._certificates = certificates
         self._epoll = system.new_poller()
-        self._door = Acceptor(
+        self._acceptor = Acceptor(
             self._epoll,
             "the server cannot accept connections, so new clients have to wait",
             lambda: failpoints.hit("client.accept"),
         )
-        self._door.listen_on(listeners)
+        self._acceptor.listen_on(listeners)
         self._sources: dict[int, Callable[[], None]] = {}
         self._by_conversation: dict[Conversation, Connection] = {}
         self._admission = Admission(settings, self._drop)
         self._next_sweep_ms = 0
-        self._refusals = Repetition()
-        self._goodbyes = Repetition()
+        self._refusal_log = Repetition()
+        self._close_log = Repetition()
         self.traffic = Traffic(replica)
-        self._looks = False
-        self._wait_s = 0.0  # the answer of `before_wait`, for as long as it holds
+        self._is_sampling = False
+        self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
 
     def add_source(self, descriptor: int, ready: Callable[[], None]) -> None:
-        """Call `ready` whenever a descriptor is readable: that is how the disk reports."""
+        """Call `ready` whenever `descriptor` is readable. The disk reports its completions this way."""
         self._sources[descriptor] = ready
         self._epoll.register(descriptor, _IN)
 
     async def run(self) -> None:
-        """Serve until cancelled. Whatever is raised here, other than by clients, is raised to the caller."""
+        """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
         while True:
             await trio.lowlevel.wait_readable(self._epoll.fileno())
             busy = True
             while busy:
                 back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
-                self._looks = self._looks or self.traffic.is_look_due(back_to_trio_s)
-                self._wait_s = 0.0  # Other tasks may have done anything.
+                self._is_sampling = self._is_sampling or self.traffic.is_look_due(back_to_trio_s)
+                self._wait_s = 0.0  # Other tasks may have changed the state, so the cached wait is stale.
                 while busy and time.monotonic() < back_to_trio_s:
                     busy = self.turn(may_wait=True)
                 await trio.lowlevel.checkpoint()
 
     def turn(self, may_wait: bool) -> bool:
-        """Serve all that is ready now or, if it `may_wait`, within some milliseconds. False if there was nothing."""
+        """Serve everything that is ready, and return whether there was any work. `may_wait` allows a short wait."""
         wait_s = self._wait_s if may_wait else 0.0
         self._wait_s = 0.0
-        events = self._await_reader(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
+        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, _EVENTS_PER_TURN)
         if wait_s and not events:
             return False
         while not events:
             wait_s = self._before_wait()
-            if self._replica.ready:  # It has proposed what was gathered, and a quick disk has that already.
+            # `before_wait` proposed the pending writes, and a fast disk has already synced them.
+            if self._replica.ready:
                 self.settle()
                 return True
             if not may_wait:
@@ -160,16 +162,16 @@ class ClientPort:
             if wait_s and not events:
                 return False
         self._clock()
-        looks = self._looks and not self.connections.keys().isdisjoint(dict(events))
-        if looks:
+        is_sampling = self._is_sampling and not self.connections.keys().isdisjoint(dict(events))
+        if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
-        while len(events) > _COHORT_MIN and len(events) > (cohort := self._cohort()):
-            self._serve(events[:cohort], reports)
-            del events[:cohort]
+        while len(events) > _BATCH_MIN and len(events) > (batch_size := self._batch_size()):
+            self._serve(events[:batch_size], reports)
+            del events[:batch_size]
         self._serve(events, reports)
-        if looks:
-            self._looks = not self.traffic.end_turn(time.perf_counter())
+        if is_sampling:
+            self._is_sampling = not self.traffic.end_turn(time.perf_counter())
         if wait_s and not (reports or self._replica.ready or self._replica.role.open_count):
             self._wait_s = wait_s
         for report in reports:
@@ -177,23 +179,23 @@ class ClientPort:
         self.settle()
         return True
 
-    def _cohort(self) -> int:
-        """How many are served together. Their answers are counted only afterwards, so all must fit into memory."""
+    def _batch_size(self) -> int:
+        """Return the batch size. Replies are accounted for only after a batch, so all of them must fit in memory."""
         memory = self._replica.memory
         if memory.bytes_max is None:
-            return _COHORT
-        return max(_COHORT_MIN, min(_COHORT, (memory.bytes_max - memory.counted_bytes) // (2 * SOFT_UNSENT_BYTES)))
+            return _BATCH_MAX
+        return max(_BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * SOFT_UNSENT_BYTES)))
 
-    def _await_reader(self, wait_s: float) -> list[tuple[int, int]]:
-        """What is ready within that time, after a turn that had nothing but reads.
+    def _wait_after_reads(self, wait_s: float) -> list[tuple[int, int]]:
+        """Wait up to `wait_s` for events, after a turn that contained only reads.
 
-        A client on this machine that reads in a loop is back sooner than a sleeping thread wakes up. So the port stays
-        awake for a moment, which serves that client a sixth faster. Where that is in vain, it tries ever more rarely.
+        A local client that reads in a loop sends its next request sooner than a sleeping thread can wake up, so the
+        port busy-polls briefly first. When that finds nothing, it backs off exponentially.
         """
         if self._sleeps_left:
             self._sleeps_left -= 1
         else:
-            until_s = time.perf_counter() + _AWAKE_S
+            until_s = time.perf_counter() + _BUSY_POLL_S
             while time.perf_counter() < until_s:
                 if events := self._epoll.poll(0, _EVENTS_PER_TURN):
                     self._sleeps = 0
@@ -202,7 +204,7 @@ class ClientPort:
         return self._epoll.poll(wait_s, _EVENTS_PER_TURN)
 
     def settle(self) -> None:
-        """After input of any kind: hand writes to the disk, send what became ready on other connections."""
+        """Finish a round of input: hand the writes to the disk, and send the replies that have become ready."""
         self._after_input()
         while self._replica.ready:
             failpoints.hit("client.before_answers")
@@ -213,12 +215,12 @@ class ClientPort:
     # --- receiving ------------------------------------------------------------------------------
 
     def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
-        """Receive from all of a cohort, then answer all, then send to all. Other sources go to `reports`."""
+        """Serve one batch: receive from all, process all, then send to all. Other sources are added to `reports`."""
         connections = self.connections
-        plain, events = self._receive_all(events, connections, self._break_off)
+        plain, events = self._receive_all(events, connections, self._handle_error)
         if plain:
             self._replica.receive_all(plain.items())
-            if self._looks:
+            if self._is_sampling:
                 self.traffic.look([(self._by_conversation[each], data) for each, data in plain.items()])
             self._flush_all(plain)
         if not events:
@@ -233,19 +235,19 @@ class ClientPort:
                     self._flush(connection)
             elif descriptor in self._sources:
                 reports.append(self._sources[descriptor])
-            elif descriptor in self._door:
+            elif descriptor in self._acceptor:
                 self._accept(descriptor)
         for connection, data in arrived:
             if connection.channel is None:
                 self._replica.receive(connection.conversation, data)
             else:
-                self._unseal(connection, connection.channel, data)
-        if self._looks and arrived:
+                self._receive_tls(connection, connection.channel, data)
+        if self._is_sampling and arrived:
             self.traffic.look(arrived)
         for connection, _ in arrived:
             self._flush(connection)
             if connection.channel is not None and connection.channel.is_closed:
-                self._hear_no_more(connection)
+                self._handle_eof(connection)
 
     def _receive_plain(
         self,
@@ -253,7 +255,10 @@ class ClientPort:
         connections: Mapping[int, Connection],
         break_off: Callable[[Connection, OSError], None],
     ) -> tuple[dict[Conversation, bytes], list[tuple[int, int]]]:
-        """What has arrived without TLS, and the events that are left. An end of file is left; it shows again."""
+        """Receive from plaintext connections, and return the data and the events that were not handled.
+
+        An end of file is left unhandled, because the next `recv` reports it again.
+        """
         arrived, left = {}, []
         for descriptor, event in events:
             connection = connections.get(descriptor)
@@ -276,28 +281,32 @@ class ClientPort:
         return arrived, left
 
     def _receive(self, connection: Connection) -> bytes:
-        """What the client has sent; b"" if there is nothing, or if its input is now discarded."""
+        """Return the client's next bytes, or b"" if there are none or its input is being discarded."""
         try:
             data = connection.socket.recv(limits.RECEIVE_BYTES)
         except BlockingIOError:
             return b""
         except OSError as error:
-            self._break_off(connection, error)
+            self._handle_error(connection, error)
             return b""
         if not data:
-            self._hear_no_more(connection)
+            self._handle_eof(connection)
         return data if connection.draining_until_ms is None else b""
 
-    def _hear_no_more(self, connection: Connection) -> None:
-        """The client has shut its side: it may be gone, or be a script that waits for the answers to what it said."""
-        if connection.says_no_more or connection.draining_until_ms is not None or not _is_owed(connection.conversation):
+    def _handle_eof(self, connection: Connection) -> None:
+        """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
+        if (
+            connection.says_no_more
+            or connection.draining_until_ms is not None
+            or not _has_pending_replies(connection.conversation)
+        ):
             self._lose(connection, None)
         else:
             connection.says_no_more = True
-            self._listen_for(connection, 0)
+            self._set_interest(connection, 0)
             self._flush(connection)
 
-    def _unseal(self, connection: Connection, channel: ClientTls, data: bytes) -> None:
+    def _receive_tls(self, connection: Connection, channel: ClientTls, data: bytes) -> None:
         conversation = connection.conversation
         if connection.may_be_plain:
             connection.may_be_plain = False
@@ -307,7 +316,7 @@ class ClientPort:
                 return
         try:
             requests = channel.unseal(data)
-            if self._looks:
+            if self._is_sampling:
                 self.traffic.request = requests
             self._replica.receive(conversation, requests)
         except ProtocolError as error:
@@ -318,7 +327,7 @@ class ClientPort:
     # --- sending --------------------------------------------------------------------------------
 
     def send_early(self) -> None:
-        """Send the answers that are ready, and no more: input that waited for them is left to `settle`."""
+        """Send the replies that are ready. Input that was blocked on them is left for `settle`."""
         ready = self._replica.ready
         for conversation in list(ready):
             connection = self._by_conversation.get(conversation)
@@ -335,7 +344,7 @@ class ClientPort:
     def _send_plain(
         self, conversations: Iterable[Conversation], connections: dict[Conversation, Connection]
     ) -> list[Connection]:
-        """Send the answers where nothing is special. Return the connections that `_flush` has to see."""
+        """Send replies on the plaintext fast path, and return the connections that still need `_flush`."""
         left = []
         for conversation in conversations:
             connection = connections.get(conversation)
@@ -357,7 +366,7 @@ class ClientPort:
                 except BlockingIOError:
                     sent = 0
                 except OSError as error:
-                    self._break_off(connection, error)
+                    self._handle_error(connection, error)
                     continue
                 if sent == len(data):
                     out.clear()
@@ -370,14 +379,14 @@ class ClientPort:
         return left
 
     def _flush(self, connection: Connection) -> None:
-        """Send what there is, and go on with input that waited for it."""
+        """Send the queued output, and resume any input that was blocked on it."""
         conversation = connection.conversation
         while True:
             if conversation.out and not self._send(connection):
                 break
             if not conversation.paused:
                 if connection.interest == _IN and conversation.state is _SERVING:
-                    return  # All is sent, and nothing has to wait.
+                    return  # Everything is sent, and no input is waiting.
                 break
             if self._replica.is_blocked(conversation) or conversation.state is not _SERVING:
                 break
@@ -389,49 +398,49 @@ class ClientPort:
         if conversation.state is _ENDED and not conversation.out:
             self._finish(connection)
             return
-        if connection.says_no_more and not _is_owed(conversation):
+        if connection.says_no_more and not _has_pending_replies(conversation):
             self._lose(connection, None)
             return
-        hears = not (self._replica.is_blocked(conversation) or connection.says_no_more)
-        self._listen_for(connection, (_IN if hears else 0) | (_OUT if conversation.out else 0))
+        is_reading = not (self._replica.is_blocked(conversation) or connection.says_no_more)
+        self._set_interest(connection, (_IN if is_reading else 0) | (_OUT if conversation.out else 0))
 
-    def _listen_for(self, connection: Connection, interest: int) -> None:
+    def _set_interest(self, connection: Connection, interest: int) -> None:
         if interest != connection.interest:
             connection.interest = interest
             self._epoll.modify(connection.socket.fileno(), interest)
 
     def _send(self, connection: Connection) -> bool:
-        """True if everything went out."""
+        """Send as much as the socket accepts, and return whether everything was sent."""
         conversation = connection.conversation
-        has_moved = False
+        has_progress = False
         try:
             while conversation.out:
                 sent, is_full = _send_some(connection)
-                has_moved = has_moved or sent > 0
+                has_progress = has_progress or sent > 0
                 if is_full:
                     break
         except BlockingIOError:
             pass
         except OSError as error:
-            self._break_off(connection, error)
+            self._handle_error(connection, error)
             return False
         if not conversation.out:
             conversation.out_bytes = 0
             return True
-        if has_moved and conversation.session_id:
-            self._replica.touch(conversation.session_id)  # a slow reader is alive as long as it reads
+        if has_progress and conversation.session_id:
+            self._replica.touch(conversation.session_id)  # a slow reader counts as alive while it keeps reading
         return False
 
     # --- accepting ------------------------------------------------------------------------------
 
     def _accept(self, descriptor: int) -> None:
-        for accepted, address, encryption in self._door.accept(descriptor, self._replica.now_ms):
+        for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
             refusal = self._admission.refusal(host, self._replica.now_ms)
             refusal = refusal or self._replica.memory.refusal(_fixed_bytes(encryption))
             if refusal is not None:
                 self._replica.figures.connections_rejected += 1
-                if self._refusals.may_say(refusal, self._replica.now_ms):
+                if self._refusal_log.may_say(refusal, self._replica.now_ms):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -440,10 +449,10 @@ class ClientPort:
             self._open(accepted, host, port, encryption, _fixed_bytes(encryption))
 
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
-        """Serve a client in this process on behalf of a caller at `peer`.
+        """Serve an in-process client on behalf of a caller at `peer`.
 
-        The caller has proved its identities elsewhere, and needs no further log-in. Raises ConnectionRefusedError once
-        the port is closed.
+        The caller has already authenticated as `identities`, so it needs no further login. Raises
+        ConnectionRefusedError if the port is closed or out of memory.
         """
         if self._epoll.closed:
             connected.close()
@@ -475,7 +484,7 @@ class ClientPort:
     # --- closing --------------------------------------------------------------------------------
 
     def _finish(self, connection: Connection) -> None:
-        """The conversation has ended and everything is sent: shut our side, let the client read, then close."""
+        """Shut down our side of an ended, fully flushed connection. It closes after the client has had time to read."""
         reason = connection.conversation.end_reason
         if connection.draining_until_ms is not None:
             return
@@ -492,19 +501,19 @@ class ClientPort:
             self._drop(connection, None)
             return
         connection.draining_until_ms = self._replica.now_ms + _DRAIN_MS
-        self._listen_for(connection, _IN)
+        self._set_interest(connection, _IN)
 
-    def _break_off(self, connection: Connection, error: OSError) -> None:
+    def _handle_error(self, connection: Connection, error: OSError) -> None:
         self._lose(connection, f"connection lost: {error.strerror or error}")
 
     def _lose(self, connection: Connection, reason: str | None) -> None:
-        """The client is gone, perhaps without having said so."""
+        """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
         if connection.conversation.state not in (ConversationState.LEAVING, ConversationState.ENDED):
             self._replica.figures.connections_lost += 1
         self._drop(connection, reason)
 
     def _drop(self, connection: Connection, reason: str | None) -> None:
-        """Close now; whatever is unsent is lost."""
+        """Close the socket immediately, discarding unsent output."""
         descriptor = connection.socket.fileno()
         if descriptor < 0:
             return
@@ -519,8 +528,8 @@ class ClientPort:
         conversation.lost()
 
     def _log_end(self, conversation: Conversation, reason: str) -> None:
-        if not conversation.session_id and not self._goodbyes.may_say(reason, self._replica.now_ms):
-            return  # It got nowhere, as others just before.
+        if not conversation.session_id and not self._close_log.may_say(reason, self._replica.now_ms):
+            return  # Connections without a session that close for the same reason are logged in summary.
         host, port = conversation.peer
         session = f" (session {hex_text(conversation.session_id)})" if conversation.session_id else ""
         logger.info("connection from %s:%d%s closed: %s", host, port, session, reason)
@@ -528,16 +537,16 @@ class ClientPort:
     # --- time -----------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Time has passed: end greetings that take too long, close what has drained, accept again."""
+        """Time out slow handshakes, close drained connections, and resume accepting after a pause."""
         now_ms = self._replica.now_ms
         if now_ms < self._next_sweep_ms:
             return
         self._next_sweep_ms = now_ms + _SWEEP_MS
-        for reason, count in self._refusals.due(now_ms):
+        for reason, count in self._refusal_log.due(now_ms):
             logger.warning("%d more connections refused: %s", count, reason)
-        for reason, count in self._goodbyes.due(now_ms):
+        for reason, count in self._close_log.due(now_ms):
             logger.info("%d more connections without a session closed: %s", count, reason)
-        self._door.tick(now_ms)
+        self._acceptor.tick(now_ms)
         deadline_ms = now_ms - self._settings.handshake_timeout_ms
         for connection in list(self.connections.values()):
             until_ms = connection.draining_until_ms
@@ -545,15 +554,15 @@ class ClientPort:
                 if now_ms >= until_ms:
                     self._drop(connection, None)
             elif connection.conversation.state == ConversationState.ENDED:
-                self._give_up(connection)
+                self._drop_if_stalled(connection)
             elif connection.conversation.state == ConversationState.GREETING and connection.accepted_ms <= deadline_ms:
                 self.traffic.silent += 1
                 self._drop(
                     connection, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting"
                 )
 
-    def _give_up(self, connection: Connection) -> None:
-        """The conversation has ended, and its last answers are still not sent: its client has to read on."""
+    def _drop_if_stalled(self, connection: Connection) -> None:
+        """Drop an ended connection whose client has stopped reading its last replies."""
         now_ms = self._replica.now_ms
         unread_bytes = tcp_state.unacknowledged_bytes(connection.socket)
         if connection.give_up_ms is None or unread_bytes != connection.unread_bytes:
@@ -562,20 +571,20 @@ class ClientPort:
             conversation = connection.conversation
             self._log_end(
                 conversation,
-                conversation.end_reason or f"the client has not read {conversation.out_bytes} bytes of answers",
+                conversation.end_reason or f"the client has not read {conversation.out_bytes} bytes of replies",
             )
             self._drop(connection, None)
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:
-        """Accept at these alone; open connections stay."""
-        self._door.listen_on(listeners)
+        """Replace the set of listeners. Open connections are not affected."""
+        self._acceptor.listen_on(listeners)
 
     def stop_accepting(self) -> None:
-        """Accept no new clients."""
-        self._door.close()
+        """Stop accepting new clients."""
+        self._acceptor.close()
 
     def close(self) -> None:
-        """Close everything, with no message: clients go to another server, or wait for this one."""
+        """Close all sockets without notice. Clients fail over to another server, or wait for this one."""
         self.stop_accepting()
         for connection in list(self.connections.values()):
             _discard_input(connection.socket)
@@ -584,9 +593,10 @@ class ClientPort:
 
 
 def _send_some(connection: Connection) -> tuple[int, bool]:
-    """Offer the first frames to the socket: how many bytes it took, and whether it left some. Raises OSError.
+    """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
 
-    Long frames are neither joined nor cut. Many clients may share them, and a slow reader would have them copied often.
+    Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
+    copies.
     """
     conversation, channel, before = connection.conversation, connection.channel, connection.sent_bytes
     out = conversation.out
@@ -615,14 +625,14 @@ def _fixed_bytes(encryption: Encryption) -> int:
     return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
 
 
-def _is_owed(conversation: Conversation) -> bool:
-    """Whether answers are due to the client."""
-    is_asking = conversation.waiting or conversation.state is ConversationState.JOINING
-    return bool(conversation.out or (is_asking and conversation.state is not _ENDED))
+def _has_pending_replies(conversation: Conversation) -> bool:
+    """Return whether the client is still owed any replies."""
+    has_requests = conversation.waiting or conversation.state is ConversationState.JOINING
+    return bool(conversation.out or (has_requests and conversation.state is not _ENDED))
 
 
 def _discard_input(client: socket.socket) -> None:
-    """Read and discard waiting input. Closing with unread bytes sends a reset, which can overtake the last answers."""
+    """Read and discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
     with contextlib.suppress(OSError):
         for _ in range(_LAST_RECEIVES_MAX):
             client.recv(limits.RECEIVE_BYTES)

@@ -1,4 +1,4 @@
-"""TLS at the client port. It seals the frames that wait in a queue, some of which are sealed already."""
+"""TLS on the client port. Encrypts a connection's output queue in place, a few frames at a time."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from typing import Final
 from zkstore.net.tls_channel import TlsChannel
 
 _LENGTH: Final = Struct(">I")
-_SEALED_BYTES_MAX: Final = 32 << 10
-_SEALED_FRAMES_MAX: Final = 512
+_ENCRYPT_BYTES_MAX: Final = 32 << 10
+_ENCRYPT_FRAMES_MAX: Final = 512
 
-_COMPLAINTS: Final = {
+_ERROR_MESSAGES: Final = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the client shows no certificate (ssl.clientAuth=want or none lets it in)",
     "WRONG_VERSION_NUMBER": "the client does not speak TLS; here it must (zookeeper.client.secure=true)",
     "HTTP_REQUEST": "the client speaks HTTP",
@@ -29,73 +29,74 @@ _COMPLAINTS: Final = {
 
 
 class ClientTls(TlsChannel):
-    """The server's side of one client's TLS connection.
+    """The server side of one client's TLS connection.
 
-    `on_client` is called once, when the handshake is done, with the client's certificate in DER if it has shown one;
-    it may raise ProtocolError.
+    `on_client` is called once after the handshake with the client's DER certificate, if the client presented one. It
+    may raise ProtocolError.
     """
 
-    _other = "the client"
-    _complaints = _COMPLAINTS
+    _other_side = "the client"
+    _error_messages = _ERROR_MESSAGES
 
-    __slots__ = ("_holds_sealed", "_on_client")
+    __slots__ = ("_is_head_encrypted", "_on_client")
 
     def __init__(self, context: ssl.SSLContext, on_client: Callable[[bytes], None]) -> None:
         super().__init__(context, None)
         self._on_client = on_client
-        self._holds_sealed = False
+        self._is_head_encrypted = False
 
-    def _take_certificate(self, certificate: bytes | None) -> None:
+    def _check_certificate(self, certificate: bytes | None) -> None:
         if certificate is not None:
             self._on_client(certificate)
 
     def speak(self, out: list[bytes]) -> int:
-        """Put TLS's own pending bytes before the plain frames in `out`, and return their number."""
-        words = self.outgoing()
-        if not words:
+        """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""
+        pending = self.outgoing()
+        if not pending:
             return 0
-        if self._holds_sealed and out:
-            out[0] += words
+        if self._is_head_encrypted and out:
+            out[0] += pending
         else:
-            out.insert(0, words)
-            self._holds_sealed = True
-        return len(words)
+            out.insert(0, pending)
+            self._is_head_encrypted = True
+        return len(pending)
 
-    def _seal_frames(self, out: list[bytes]) -> bytes:
-        """All of `out` for the socket, the last frame in a record of its own.
+    def _encrypt_frames(self, out: list[bytes]) -> bytes:
+        """Encrypt all of `out`, putting the last frame in a TLS record of its own.
 
-        OpenSSL takes a whole record from the socket, and clients such as kazoo read one frame and then wait for the
-        socket: others that came in the same record would lie there until the next answer, often that to a ping. As long
-        as one more record waits in the socket, they read on. One for each frame would do, too, and cost twice the time.
+        OpenSSL reads a whole record from the socket, but clients such as kazoo consume one frame and then poll the
+        socket. Other frames of that record would stay buffered until the next reply, often the reply to a ping. While
+        one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
+        takes twice as long.
         """
-        sealed = b""
+        encrypted = b""
         if len(out) > 1:
-            last = -1 if _is_frame(out[-1]) else -2  # The head of an answer may stand before its body.
-            sealed += self.seal(b"".join(out[:last]))
+            last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
+            encrypted += self.seal(b"".join(out[:last]))
             out = out[last:]
-        return sealed + self.seal(b"".join(out))
+        return encrypted + self.seal(b"".join(out))
 
     def seal_next(self, out: list[bytes]) -> int:
-        """See that `out` begins with sealed bytes, and return by how much it has grown. Call `sent` once they are gone.
+        """Ensure that `out` starts with encrypted bytes, and return how much it grew. Call `sent` once they are sent.
 
-        It seals a little at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
+        Only a small amount is encrypted at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
         """
-        if self._holds_sealed:
+        if self._is_head_encrypted:
             return 0
-        if len(first := out[0]) > _SEALED_BYTES_MAX:
-            out[:1] = [first[at : at + _SEALED_BYTES_MAX] for at in range(0, len(first), _SEALED_BYTES_MAX)]
-        ends = list(accumulate(map(len, out[:_SEALED_FRAMES_MAX])))
-        count = bisect_right(ends, _SEALED_BYTES_MAX)
-        out[:count] = [self._seal_frames(out[:count])]
-        self._holds_sealed = True
+        if len(first := out[0]) > _ENCRYPT_BYTES_MAX:
+            out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
+        ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
+        count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
+        out[:count] = [self._encrypt_frames(out[:count])]
+        self._is_head_encrypted = True
         return len(out[0]) - ends[count - 1]
 
     def sent(self) -> None:
-        """The socket has taken all that was sealed."""
-        self._holds_sealed = False
+        """Record that the socket has accepted all encrypted bytes."""
+        self._is_head_encrypted = False
 
     def farewell(self) -> bytes:
-        """TLS's closing alert, by which the client knows that the stream was not cut short."""
+        """Return the close_notify alert, which tells the client that the stream was not truncated."""
         with suppress(ssl.SSLError):  # Usually OpenSSL wants to wait for the client's alert; the server does not.
             self._tls.unwrap()
         return self.outgoing()

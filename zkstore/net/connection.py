@@ -1,4 +1,4 @@
-"""Plain records: one accepted client socket, and the limits of the client port."""
+"""The state of one accepted client socket, and the client port's limits."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from zkstore.replica.conversation import Conversation
 
 @dataclass(frozen=True, slots=True)
 class PortSettings:
-    """The bounds of one client port; 0 is no limit for the counts of connections.
+    """The limits of one client port. For the connection counts, 0 means unlimited.
 
-    `descriptors_max` is a count of connections, too: the one that the limit on open files leaves room for.
+    `descriptors_max` is also a connection count: the number that the limit on open files allows.
     """
 
     connections_per_address_max: int = limits.CONNECTIONS_PER_ADDRESS_MAX
@@ -25,19 +25,19 @@ class PortSettings:
 
 @dataclass(slots=True, eq=False)
 class Connection:
-    """One accepted socket and its conversation.
+    """An accepted socket, and the protocol-level connection that it carries.
 
     Attributes:
-        interest: the events that the socket is registered for.
-        accepted_ms: when it came.
-        channel: its TLS, None where none is spoken.
-        may_be_plain: its first byte will tell whether it speaks TLS.
-        draining_until_ms: set once everything is sent and our side is shut; what still comes in is thrown away until
-            the client closes, or until then. Closing at once could destroy the last answer on its way.
-        give_up_ms: set when the conversation has ended and its last answers wait for a client that does not read them.
-        unread_bytes: how much of those answers had not arrived at that time.
-        sent_bytes: how much of the first frame that waits has gone out.
-        says_no_more: the client has shut its side, and waits for answers that are still due.
+        interest: the poller events that the socket is registered for.
+        accepted_ms: when the socket was accepted.
+        channel: the TLS state, or None for plaintext.
+        may_be_plain: the first byte will show whether the client uses TLS.
+        draining_until_ms: set once everything is sent and our side is shut down. Input is discarded until the client
+        closes or this deadline passes. Closing immediately could destroy the last reply in flight.
+        give_up_ms: the deadline for an ended connection whose client is not reading its last replies.
+        unread_bytes: the unacknowledged bytes at the time when `give_up_ms` was set.
+        sent_bytes: how much of the first queued frame has been sent.
+        is_half_closed: the client has shut down its side, and is waiting for outstanding replies.
     """
 
     socket: socket.socket

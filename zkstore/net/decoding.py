@@ -1,7 +1,7 @@
-"""Decodes users' files, in whatever encoding an editor or a shell left them.
+"""Decodes text files from users, in whichever Unicode encoding an editor or a shell wrote them.
 
-An old 8-bit encoding cannot be identified, and often affects only a comment. So such bytes become lone surrogates in
-the text. Check each value that you take from it with `is_sound`.
+A legacy 8-bit encoding cannot be detected, and often affects only a comment. Such bytes therefore become lone
+surrogates instead of errors. Check each value that you take from the text with `is_valid`.
 """
 
 from __future__ import annotations
@@ -13,40 +13,40 @@ from typing import Final
 UTF_8: Final = "utf-8-sig"
 """Python's name for UTF-8 with an optional byte-order mark, which is not part of the text."""
 
-_MARKED: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32"),  # Before UTF-16: it begins with the same two bytes.
+_BYTE_ORDER_MARKS: Final = (
+    (codecs.BOM_UTF32_LE, "utf-32"),  # This must precede UTF-16, whose mark is the first two bytes of this one.
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-_UNSOUND: Final = "[\ud800-\udfff\ufffd]"
+_INVALID: Final = "[\ud800-\udfff\ufffd]"
 _LINE_END: Final = r"\r\n|\n|\r"
 
 
 def decode(content: bytes) -> str:
-    """The text in the encoding that `encoding_of` finds, without a byte-order mark."""
+    """Decode `content` in the encoding that `encoding_of` detects, and drop any byte-order mark."""
     encoding = encoding_of(content)
-    # Only UTF-8 can tell that bytes are invalid; the other encodings always make some text.
+    # Only UTF-8 can reliably detect invalid bytes. The other encodings produce text from almost anything.
     return content.decode(encoding, "surrogateescape" if encoding == UTF_8 else "replace")
 
 
 def encoding_of(begin: bytes) -> str:
-    """UTF-8 unless a byte-order mark says otherwise, or zeros between letters do. The beginning of a text will do."""
-    for mark, encoding in _MARKED:
+    """Detect the encoding from the start of a text: UTF-8, unless a byte-order mark or NUL bytes indicate another."""
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if begin.startswith(mark):
             return encoding
     return _without_mark(begin)
 
 
 def is_sound(text: str) -> bool:
-    """Whether every byte of the text could be decoded."""
-    return re.search(_UNSOUND, text) is None
+    """Return whether the text was decoded without invalid bytes."""
+    return re.search(_INVALID, text) is None
 
 
 def lines(text: str) -> list[str]:
-    """Split at the line ends of Unix, Windows and old Macs.
+    """Split at Unix, Windows and classic Mac line endings.
 
-    `str.splitlines` knows more, which passwords may contain.
+    `str.splitlines` also splits at other characters, which may occur in passwords.
     """
     return re.split(_LINE_END, text)
 

@@ -1,7 +1,7 @@
-"""Certificates and private keys, in whatever kind of file people have them, given to a TLS context.
+"""Loads certificates and private keys into a TLS context, from any of the common file formats.
 
-PEM is read, certificates in DER, and Java's stores: PKCS12, and the older JKS and JCEKS. A file's kind is found from
-its content, never from its name. Private keys stay in memory.
+The supported formats are PEM, DER certificates, and Java's key stores: PKCS12 and the older JKS and JCEKS. The format
+is detected from a file's content, never from its name. Private keys stay in memory.
 """
 
 from __future__ import annotations
@@ -25,41 +25,40 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
 _JAVA_STORES: Final = (bytes.fromhex("feedfeed"), bytes.fromhex("cececece"))
-"""How JKS and JCEKS begin."""
+"""The magic numbers of JKS and JCEKS."""
 
-_BRIEF_CIPHER: Final = bytes.fromhex("300c060a2b060104012a02110101")
-"""Before a private key in a JKS store by Java 25: its cipher, with nothing said of parameters."""
+_CIPHER_WITHOUT_PARAMETERS: Final = bytes.fromhex("300c060a2b060104012a02110101")
+"""The algorithm identifier, without parameters, that precedes a private key in a JKS store written by Java 25."""
 
 _DER_HEAD: Final = re.compile(rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...|\x84....)", re.DOTALL)
-# What follows tells the kinds apart; in the last two it is another sequence, and then this.
+# The bytes after the outer DER header identify the format. For the last two, they follow a second, nested header.
 _PKCS12: Final = b"\x02\x01\x03"
 _PKCS7: Final = bytes.fromhex("06092a864886f70d010702")
 _KEY: Final = (b"\x02\x01\x00", b"\x02\x01\x01\x04")
 _CERTIFICATE: Final = (b"\xa0\x03\x02\x01", b"\x02")
 _ENCRYPTED_KEY: Final = b"\x06"
 _SHROUDED_KEY: Final = bytes.fromhex("060b2a864886f70d010c0a0102")
-"""Before each private key of a PKCS12 store: pkcs8ShroudedKeyBag of RFC 7292."""
+"""Precedes each private key in a PKCS12 store: pkcs8ShroudedKeyBag of RFC 7292."""
 
 _SECRET_KEY: Final = bytes.fromhex("060b2a864886f70d010c0a0105")
-"""Before a key that belongs to no certificate; Java wraps it as a private one."""
+"""Precedes a secret key, which has no certificate. Java wraps it like a private key."""
 
 _ENCRYPTED_PART: Final = bytes.fromhex("06092a864886f70d010706")
-"""Before the certificates of a PKCS12 store, where they are encrypted. Java writes them after the keys, OpenSSL before
-them."""
+"""Precedes the encrypted certificates in a PKCS12 store. Java writes them after the keys, and OpenSSL before."""
 
 _DSA_KEY: Final = bytes.fromhex("06072a8648ce380401")
-"""In a certificate whose key is one of DSA; how such a certificate is signed has other numbers."""
+"""The OID of a DSA public key in a certificate. DSA signatures have different OIDs."""
 
 _TOO_WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
-_ANOTHER_KEY: Final = (
+_NEW_KEY_ADVICE: Final = (
     "make one with an RSA key of 2048 bits or more, signed by SHA-256 (keytool -genkeypair -keyalg RSA)"
 )
 
-_OF_PKCS7: Final = "openssl pkcs7 -print_certs"
+_PKCS7_COMMAND: Final = "openssl pkcs7 -print_certs"
 
 
 class PemKind(NamedTuple):
-    """What is looked for in a file; `labels` is what BEGIN may say."""
+    """A kind of PEM object. `labels` matches the labels that its BEGIN line may have."""
 
     name: str
     labels: re.Pattern[str]
@@ -72,13 +71,13 @@ REVOCATIONS: Final = PemKind("list of revoked certificates (X509 CRL)", re.compi
 
 
 class KeyFile(NamedTuple):
-    """A key or certificate file that the user named.
+    """A key or certificate file that the user configured.
 
     Attributes:
-        label: what messages begin with: the file, and the setting that names it where there is one.
-        password: asked only where something is encrypted. Raises ConfigError if there is none.
-        password_name: what to correct if it is wrong.
-        has_password: whether one was given; a file that needs none is still checked with it.
+        label: the prefix for error messages: the path, and the setting that names it, if any.
+        password: returns the password, or raises ConfigError if there is none. It is called only when needed.
+        password_name: the setting to correct if the password is wrong.
+        has_password: whether a password was given. If so, even a file that needs none is verified with it.
     """
 
     path: Path
@@ -89,18 +88,18 @@ class KeyFile(NamedTuple):
 
 
 def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | None = None) -> None:
-    """Have `context` prove itself by a certificate, and a key that may be in a file of its own. Raises ConfigError."""
+    """Load a certificate and its private key, which may be in a separate file, into `context`. Raises ConfigError."""
     blocks = _open(certificate, CERTIFICATE)
-    chain = _only(blocks, CERTIFICATE, certificate)
+    chain = _blocks_of_kind(blocks, CERTIFICATE, certificate)
     if key is None:
         key = certificate
     else:
         blocks = _open(key, PRIVATE_KEY)
-    text = "".join(block.text for block in (*chain, *_only(blocks, PRIVATE_KEY, key)))
+    text = "".join(block.text for block in (*chain, *_blocks_of_kind(blocks, PRIVATE_KEY, key)))
     asked = False
 
     def password() -> str:
-        """Called by OpenSSL, and only if the key is encrypted."""
+        """Return the key's password. OpenSSL calls this only if the key is encrypted."""
         nonlocal asked
         asked = True
         return key.password()
@@ -108,27 +107,27 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
     try:
         with pem.in_memory(text) as path:
             context.load_cert_chain(path, None, password)
-    except ValueError as error:  # A password that is longer than OpenSSL takes.
+    except ValueError as error:  # The password is longer than OpenSSL accepts.
         raise ConfigError(f"{key.label}: {error}") from None
     except OSError as error:
         reason = error.reason if isinstance(error, ssl.SSLError) else error.strerror
         if reason == "KEY_VALUES_MISMATCH":
-            complaint = f"the private key in it does not belong to the first certificate in {certificate.path}"
+            problem = f"the private key in it does not belong to the first certificate in {certificate.path}"
         elif reason in _TOO_WEAK:
-            complaint = f"OpenSSL considers the certificate too weak ({reason}); {_ANOTHER_KEY}"
-        elif asked:  # Any error may come: `ssl` mistakes an errno left by the password callback for OpenSSL's.
-            complaint = f"the password does not open the private key; correct {key.password_name}"
+            problem = f"OpenSSL considers the certificate too weak ({reason}); {_NEW_KEY_ADVICE}"
+        elif asked:  # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
+            problem = f"the password does not open the private key; correct {key.password_name}"
         else:
-            complaint = f"the certificate or the private key is damaged ({reason or error}); export them again"
-        raise ConfigError(f"{key.label}: {complaint}") from None
+            problem = f"the certificate or the private key is damaged ({reason or error}); export them again"
+        raise ConfigError(f"{key.label}: {problem}") from None
     if _DSA_KEY in base64.b64decode("".join(chain[0].text.splitlines()[1:-1])):
-        raise ConfigError(f"{certificate.label}: it has a DSA key, which TLS no longer supports; {_ANOTHER_KEY}")
+        raise ConfigError(f"{certificate.label}: it has a DSA key, which TLS no longer supports; {_NEW_KEY_ADVICE}")
 
 
 def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY) -> None:
-    """Have `context` trust the authorities of a file, or know of what they revoked. Raises ConfigError."""
+    """Load a file's trusted authorities or revocation lists into `context`. Raises ConfigError."""
     blocks = _open(file, kind)
-    _only(blocks, kind, file)
+    _blocks_of_kind(blocks, kind, file)
     try:
         with pem.in_memory("".join(block.text for block in blocks)) as path:
             context.load_verify_locations(path)
@@ -139,7 +138,7 @@ def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY
 
 
 def read_password(path: Path, setting: str) -> str:
-    """The password in a file, without its last line end. Raises ConfigError; `setting` names the file."""
+    """Read a password from a file, without surrounding line endings. Raises ConfigError that names `setting`."""
     try:
         password = decoding.decode(path.read_bytes()).strip("\r\n")
     except OSError as error:
@@ -149,11 +148,11 @@ def read_password(path: Path, setting: str) -> str:
     return password
 
 
-# --- what a file is -------------------------------------------------------------------------------
+# --- detecting the format -------------------------------------------------------------------------
 
 
 def _open(file: KeyFile, kind: PemKind) -> Sequence[Block]:
-    """All that is in a file, as PEM; `kind` is what it should have."""
+    """Return all objects in a file as PEM blocks. `kind` is what the file is expected to contain."""
     try:
         content = file.path.read_bytes()
     except FileNotFoundError:
@@ -164,7 +163,7 @@ def _open(file: KeyFile, kind: PemKind) -> Sequence[Block]:
         raise ConfigError(f"{file.label}: there is nothing in this file; export it again")
     if content.startswith(_JAVA_STORES):
         return _from_java(content, file, trusts=kind is AUTHORITY)
-    inside = _inside(content)
+    inside = _sequence_body(content)
     if not inside:
         try:
             return pem.blocks(content)
@@ -172,34 +171,34 @@ def _open(file: KeyFile, kind: PemKind) -> Sequence[Block]:
             raise ConfigError(f"{file.label}: {error}") from None
     if inside.startswith(_PKCS12):
         return _from_pkcs12(content, file, trusts=kind is AUTHORITY)
-    if kind is REVOCATIONS or _inside(inside).startswith(_CERTIFICATE):
+    if kind is REVOCATIONS or _sequence_body(inside).startswith(_CERTIFICATE):
         label = "X509 CRL" if kind is REVOCATIONS else "CERTIFICATE"
         return [_block(label, content)]
     if inside.startswith(_PKCS7):
-        program = _OF_PKCS7
+        program = _PKCS7_COMMAND
     elif inside.startswith(_KEY):
         program = "openssl pkey"
-    elif _inside(inside).startswith(_ENCRYPTED_KEY):
+    elif _sequence_body(inside).startswith(_ENCRYPTED_KEY):
         program = "openssl pkcs8"
     else:
         raise ConfigError(f"{file.label}: the file is neither PEM nor PKCS12; export it as one of these")
     raise ConfigError(f"{file.label}: it is in DER. {_conversion(f'{program} -inform der', file.path)}")
 
 
-def _inside(der: bytes) -> bytes:
-    """What a sequence in DER holds; nothing if it is none."""
+def _sequence_body(der: bytes) -> bytes:
+    """Return the bytes after a DER sequence's header, or b"" if `der` is not a sequence."""
     head = _DER_HEAD.match(der)
     return b"" if head is None else der[head.end() :]
 
 
-def _only(blocks: Sequence[Block], kind: PemKind, file: KeyFile) -> list[Block]:
-    """The objects of one kind. If there are none, the error says what the file holds instead."""
+def _blocks_of_kind(blocks: Sequence[Block], kind: PemKind, file: KeyFile) -> list[Block]:
+    """Return the blocks of one kind. If there are none, raise ConfigError that says what the file holds instead."""
     wanted = [block for block in blocks if kind.labels.fullmatch(block.label)]
     if not wanted:
         labels = ", ".join(sorted({block.label for block in blocks}))
         but = f"; it contains {labels}" if labels else ""
         if labels == "PKCS7":
-            but = f"; it contains PKCS7. {_conversion(_OF_PKCS7, file.path)}"
+            but = f"; it contains PKCS7. {_conversion(_PKCS7_COMMAND, file.path)}"
         raise ConfigError(f"{file.label}: there is no {kind.name} in PEM form in it (-----BEGIN ...-----){but}")
     return wanted
 
@@ -207,7 +206,7 @@ def _only(blocks: Sequence[Block], kind: PemKind, file: KeyFile) -> list[Block]:
 def _conversion(program: str, path: Path) -> str:
     return (
         "Convert it, and name the new file: "
-        f"{_command(f'{program} -in', path)} {_command('-out', _beside(path, '.pem'))}"
+        f"{_command(f'{program} -in', path)} {_command('-out', _unused_path(path, '.pem'))}"
     )
 
 
@@ -215,8 +214,8 @@ def _command(program: str, path: Path) -> str:
     return f"{program} {shlex.quote(str(path))}"
 
 
-def _beside(path: Path, suffix: str) -> Path:
-    """A free name for the converted file, so that the suggested command overwrites nothing."""
+def _unused_path(path: Path, suffix: str) -> Path:
+    """Return an unused name for the converted file, so that the suggested command overwrites nothing."""
     names = (
         f"{path.stem}{middle}{suffix}"
         for middle in itertools.chain(["", "-new"], map("-{}".format, itertools.count(2)))
@@ -224,31 +223,31 @@ def _beside(path: Path, suffix: str) -> Path:
     return next(path.with_name(name) for name in names if not path.with_name(name).exists())
 
 
-# --- stores of Java -------------------------------------------------------------------------------
+# --- Java key stores ------------------------------------------------------------------------------
 
 
-def _demand_one_key(count: int, file: KeyFile) -> None:
+def _require_one_key(count: int, file: KeyFile) -> None:
     if count > 1:
         raise ConfigError(
             f"{file.label}: {count} private keys are in it, and nothing says which is meant. See their names by "
             f"{_command('keytool -list -keystore', file.path)}, put one into a store of its own, and name that: "
             f"{_command('keytool -importkeystore -srckeystore', file.path)} -srcalias NAME "
-            f"{_command('-destkeystore', _beside(file.path, '.one.p12'))} -deststoretype PKCS12"
+            f"{_command('-destkeystore', _unused_path(file.path, '.one.p12'))} -deststoretype PKCS12"
         )
 
 
 def _from_java(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
-    """A JKS or JCEKS store; its certificates are open to all, a password only proves that nobody has changed them."""
-    # Imported only for such a store. The library is purejks, a fork of pyjks. pyjks has had no release since
-    # 2020 and needs a compiler, and cryptography reads no such store. Nothing that is called here touches a disk or a
-    # network, or runs what a store holds.
+    """Read a JKS or JCEKS store. Its certificates are not encrypted, so the password only verifies their integrity."""
+    # Imported lazily, because few servers need it. The library is purejks, a fork of pyjks: pyjks has had no release
+    # since 2020 and needs a compiler, and cryptography cannot read these stores. The functions called here do no I/O,
+    # and execute nothing from the store.
     import jks
     from pyasn1.error import PyAsn1Error
 
     password = file.password() if file.has_password or not trusts else None
-    is_brief = _BRIEF_CIPHER in content
+    lacks_parameters = _CIPHER_WITHOUT_PARAMETERS in content
     try:
-        store = jks.KeyStore.loads(content, password, try_decrypt_keys=not (trusts or is_brief))
+        store = jks.KeyStore.loads(content, password, try_decrypt_keys=not (trusts or lacks_parameters))
     except (jks.KeystoreException, PyAsn1Error, ValueError):
         raise ConfigError(
             f"{file.label}: the password does not open this Java key store, or it is damaged; "
@@ -256,14 +255,18 @@ def _from_java(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
         ) from None
     keys = list(store.private_keys.values())
     if trusts:
-        # As Java does: the certificates that were imported as trusted, and those of the keys without their chains.
+        # As in Java, trust the imported certificates, and each key's own certificate without its chain.
         trusted = [each.cert for each in store.certs.values()] + [key.cert_chain[0][1] for key in keys]
         return [_block("CERTIFICATE", each) for each in trusted]
-    _demand_one_key(len(keys), file)
+    _require_one_key(len(keys), file)
     if not keys:
         return [_block("CERTIFICATE", each.cert) for each in store.certs.values()]
     [key] = keys
-    opened = _briefly_described(content, password or "") if is_brief else key.is_decrypted() and key.pkey_pkcs8
+    opened = (
+        _decrypt_without_parameters(content, password or "")
+        if lacks_parameters
+        else key.is_decrypted() and key.pkey_pkcs8
+    )
     if not opened:
         raise ConfigError(
             f"{file.label}: the private key has another password than the store; give it the same one by "
@@ -272,15 +275,19 @@ def _from_java(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
     return [*(_block("CERTIFICATE", each) for _, each in key.cert_chain), _block("PRIVATE KEY", opened)]
 
 
-def _briefly_described(content: bytes, password: str) -> bytes | None:
-    """The private key of a JKS store that leaves out the cipher's parameters, which are empty; purejks does not read on
-    where they are missing. None where the password does not open it."""
+def _decrypt_without_parameters(content: bytes, password: str) -> bytes | None:
+    """Decrypt the private key of a JKS store that omits the cipher's empty parameters, which purejks cannot parse.
+
+    Return None if the password is wrong.
+    """
     from jks import sun_crypto, util
     from pyasn1.codec.der import decoder
 
-    sealed, _ = decoder.decode(content[content.index(_BRIEF_CIPHER) + len(_BRIEF_CIPHER) :])
+    encrypted, _ = decoder.decode(
+        content[content.index(_CIPHER_WITHOUT_PARAMETERS) + len(_CIPHER_WITHOUT_PARAMETERS) :]
+    )
     try:
-        key: bytes = sun_crypto.jks_pkey_decrypt(bytes(sealed), password)
+        key: bytes = sun_crypto.jks_pkey_decrypt(bytes(encrypted), password)
     except util.BadHashCheckException:
         return None
     return key
@@ -291,22 +298,22 @@ def _block(label: str, der: bytes) -> Block:
 
 
 def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
-    # Imported only for such a store.
+    # Imported lazily, because few servers need it.
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
     if not trusts:
-        _demand_one_key(content.count(_SHROUDED_KEY) - content.count(_SECRET_KEY), file)
+        _require_one_key(content.count(_SHROUDED_KEY) - content.count(_SECRET_KEY), file)
     try:
         try:
             store = pkcs12.load_pkcs12(content, None)
         except ValueError:
             store = pkcs12.load_pkcs12(content, file.password().encode())
     except ValueError as error:
-        if "Certificate::" in str(error):  # The password has opened the store.
+        if "Certificate::" in str(error):  # The password was correct.
             raise ConfigError(
                 f"{file.label}: a certificate in it cannot be read ({error}), perhaps because it has a DSA key;"
-                f" {_ANOTHER_KEY}"
+                f" {_NEW_KEY_ADVICE}"
             ) from None
         raise ConfigError(
             f"{file.label}: the password does not open this PKCS12 store, or it is damaged; "
@@ -316,7 +323,7 @@ def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
         raise ConfigError(
             f"{file.label}: its encryption is no longer supported ({error}); convert it with a recent keytool: "
             f"{_command('keytool -importkeystore -srckeystore', file.path)} "
-            f"{_command('-destkeystore', _beside(file.path, '.new.p12'))} -deststoretype PKCS12"
+            f"{_command('-destkeystore', _unused_path(file.path, '.new.p12'))} -deststoretype PKCS12"
         ) from None
     own = None if store.cert is None else store.cert.certificate
     additional = [each.certificate for each in store.additional_certs]
@@ -324,12 +331,12 @@ def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
         if 0 < content.find(_SHROUDED_KEY) < content.find(_ENCRYPTED_PART):
             additional = _imported(store.additional_certs)
         else:
-            # Java trusts none of them, as they only complete the key's chain. The user may expect otherwise.
+            # Java would trust none of these, because they only complete the key's chain. The user may expect otherwise.
             raise ConfigError(
                 f"{file.label}: a private key is in it, too, and nothing says which certificates are to be trusted. "
                 "Export the certificates of the authorities, and name the new file: "
                 f"{_command('keytool -exportcert -rfc -alias NAME -keystore', file.path)} "
-                f"{_command('-file', _beside(file.path, '.pem'))}"
+                f"{_command('-file', _unused_path(file.path, '.pem'))}"
             )
     certificates = additional if own is None else [own, *(additional if trusts else _issuers(own, additional))]
     blocks = [Block("CERTIFICATE", each.public_bytes(Encoding.PEM).decode()) for each in certificates]
@@ -340,7 +347,10 @@ def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
 
 
 def _imported(entries: Sequence[PKCS12Certificate]) -> list[Certificate]:
-    """Certificates imported as trusted are named by an alias; those of a key's chain are named by their subject."""
+    """Return the certificates that were imported as trusted.
+
+    These are named by an alias, whereas those in a key's chain are named by their subject.
+    """
     from cryptography.hazmat.primitives.serialization import Encoding
 
     return [
@@ -351,7 +361,7 @@ def _imported(entries: Sequence[PKCS12Certificate]) -> list[Certificate]:
 
 
 def _issuers(certificate: Certificate, candidates: Sequence[Certificate]) -> list[Certificate]:
-    """The chain after a certificate, each after those it has issued; a store may hold others, and one twice."""
+    """Return a certificate's issuer chain in order, skipping unrelated and duplicate candidates."""
     chain = [certificate]
     for each in chain:  # The list grows during the loop.
         chain.extend(other for other in candidates if other.subject == each.issuer and other not in chain)

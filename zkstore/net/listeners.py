@@ -1,4 +1,4 @@
-"""Sockets that clients and other servers connect to."""
+"""Listening sockets for clients and other servers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ALL_INTERFACES: Final = "0.0.0.0"
 
 
 class Encryption(Enum):
-    """What is spoken at a port; with EITHER the first byte of each connection tells."""
+    """Whether a port uses TLS. With EITHER, the first byte of each connection decides."""
 
     NONE = "none"
     TLS = "tls"
@@ -23,7 +23,7 @@ class Encryption(Enum):
 
 
 class ClientAuth(Enum):
-    """What is asked of clients: a certificate, one if they have it, or nothing."""
+    """Whether a client certificate is required, optional or not requested."""
 
     NEED = "need"
     WANT = "want"
@@ -31,27 +31,27 @@ class ClientAuth(Enum):
 
 
 class Listener(NamedTuple):
-    """A socket that listens, and what is spoken there."""
+    """A listening socket, and whether it uses TLS."""
 
     socket: socket.socket
     encryption: Encryption = Encryption.NONE
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port; all interfaces are `ALL_INTERFACES`, whatever the family."""
+        """The bound host and port. The wildcard address of either family is reported as `ALL_INTERFACES`."""
         host, port, *_ = self.socket.getsockname()
         return ALL_INTERFACES if host == "::" else host, port
 
 
 def listen(host: str, port: int, backlog: int | None, encryption: Encryption = Encryption.NONE) -> list[Listener]:
-    """Bind and listen; port 0 picks a free one. Raises OSError.
+    """Bind and listen. Port 0 picks a free port. Raises OSError.
 
-    "All interfaces" includes IPv6 if the machine has it, because a client of `localhost` may try ::1 first. A name's
-    IPv4 addresses come first, as in Java: a client of 127.0.0.1 must reach a server on `localhost`.
+    `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
+    Java, a name's IPv4 addresses are preferred: a client of 127.0.0.1 must reach a server on `localhost`.
     """
     try:
         resolved = socket.getaddrinfo(numbered(host) or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except UnicodeError as error:  # No name has such labels.
+    except UnicodeError as error:  # The name has an empty or overlong label.
         raise OSError(str(error)) from None
     places = sorted(((entry[0], entry[4]) for entry in resolved), key=lambda place: place[0] != socket.AF_INET)
     if host == ALL_INTERFACES and socket.has_dualstack_ipv6():
@@ -64,10 +64,11 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
             if host == ALL_INTERFACES and family == socket.AF_INET6:
                 listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             listening.bind(address)
-            listening.listen(_length(backlog))
+            listening.listen(_backlog_or_default(backlog))
         except OSError as error:
             listening.close()
-            if error.errno != errno.EADDRNOTAVAIL or not places:  # Another one may be of this machine.
+            # Try the next address, which may belong to this machine.
+            if error.errno != errno.EADDRNOTAVAIL or not places:
                 raise
         else:
             return [Listener(listening, encryption)]
@@ -76,18 +77,18 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
 def listen_instead(
     old: Sequence[Listener], host: str, port: int, backlog: int | None, encryption: Encryption = Encryption.NONE
 ) -> list[Listener]:
-    """Like `listen`, but `old` listeners that are in the way stop listening; the caller closes them.
+    """Like `listen`, but first stop any `old` listeners that conflict with the new address. The caller closes them.
 
-    Two addresses at one port are in each other's way if one of them is all interfaces. Raises OSError, and the old ones
-    listen as before.
+    Two addresses on the same port conflict if one of them is the wildcard. If this raises OSError, the old listeners
+    keep listening.
     """
     try:
         return listen(host, port, backlog, encryption)
     except OSError as error:
-        in_the_way = [each for each in old if each.socket.getsockname()[1] == port]
-        if error.errno != errno.EADDRINUSE or not in_the_way:
+        conflicting = [each for each in old if each.socket.getsockname()[1] == port]
+        if error.errno != errno.EADDRINUSE or not conflicting:
             raise
-    for each in in_the_way:
+    for each in conflicting:
         system.stop_listening(each.socket)
     try:
         return listen(host, port, backlog, encryption)
@@ -97,19 +98,19 @@ def listen_instead(
 
 
 def listen_again(old: Sequence[Listener], backlog: int | None) -> None:
-    """Undo a successful `listen_instead`: close the new listeners, and let the old ones listen again."""
+    """Make the old listeners listen again after `listen_instead`. The new listeners must be closed first."""
     for each in old:
-        system.listen_again(each.socket, _length(backlog))
+        system.listen_again(each.socket, _backlog_or_default(backlog))
 
 
-def _length(backlog: int | None) -> int:
+def _backlog_or_default(backlog: int | None) -> int:
     return backlog if backlog is not None and backlog > 0 else 1024
 
 
 def unmapped(host: str) -> str:
-    """A caller's address, as IPv4 if it came by IPv4 to a socket for both families (`::ffff:10.0.0.1`).
+    """Convert an IPv4-mapped address from a dual-stack socket, such as `::ffff:10.0.0.1`, to plain IPv4.
 
-    Other addresses that begin the same way, such as the translated `::ffff:0:a00:1`, are real IPv6 addresses.
+    Other addresses with the same prefix, such as the translated `::ffff:0:a00:1`, are real IPv6 addresses.
     """
     rest = host.removeprefix("::ffff:")
     return rest if "." in rest and ":" not in rest else host

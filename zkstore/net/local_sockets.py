@@ -1,4 +1,4 @@
-"""The TCP sockets of this machine and the processes that hold them, as far as /proc shows them to this user.
+"""Reads this machine's TCP sockets and their owning processes from /proc, as far as this user may see them.
 
 Source: Linux, Documentation/networking/proc_net_tcp.rst, and proc(5).
 """
@@ -19,7 +19,7 @@ _LISTENING: Final = "0A"
 
 
 class TcpSocket(NamedTuple):
-    """One end of a connection, or a listener. `name` is how it stands among a process's open files."""
+    """One end of a connection, or a listener. `name` is how it appears among a process's open files."""
 
     host: str
     port: int
@@ -29,14 +29,14 @@ class TcpSocket(NamedTuple):
 
 
 def is_visible() -> bool:
-    """Whether the system shows sockets and processes at all. macOS does not, so nothing is ever found there."""
+    """Return whether the system exposes sockets and processes in /proc. macOS does not, so nothing is found there."""
     return (_PROC / "net" / "tcp").exists()
 
 
 def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
-    """The sockets of this network namespace that a process holds; with `port`, only those bound to it."""
+    """Return the sockets in this network namespace that a process holds, optionally only those bound to `port`."""
     sockets = set()
-    mark = ":" if port is None else f":{port:04X} "  # A busy machine has thousands of lines, and few have this.
+    mark = ":" if port is None else f":{port:04X} "  # A cheap filter, because a busy machine has thousands of lines.
     for table in ("tcp", "tcp6"):
         with suppress(OSError):
             for line in (_PROC / "net" / table).read_text().splitlines()[1:]:
@@ -51,16 +51,16 @@ def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
 
 
 def processes() -> Iterator[tuple[str, Path]]:
-    """The name of each process's program, and its folder in /proc."""
+    """Yield each process's program name and its directory in /proc."""
     with suppress(OSError):
         for folder in _PROC.iterdir():
             if folder.name.isdigit():
-                with suppress(OSError):  # It has ended.
+                with suppress(OSError):  # The process has exited.
                     yield (folder / "comm").read_text(errors="replace").strip(), folder
 
 
 def open_files(process: Path) -> set[str]:
-    """The paths and socket names that a process has open. Only its own user and root see any."""
+    """Return the paths and socket names that a process has open. Only its own user and root can see them."""
     targets = set()
     with suppress(OSError):
         for descriptor in (process / "fd").iterdir():
@@ -70,7 +70,7 @@ def open_files(process: Path) -> set[str]:
 
 
 def runs_as(process: Path, users: Collection[int]) -> bool:
-    """Whether a process has no user id but these: a setuid program still has that of the user who has started it."""
+    """Return whether all of a process's user ids are in `users`. A setuid program keeps its invoker's real id."""
     with suppress(OSError):
         for line in (process / "status").read_bytes().split(b"\n"):
             if line.startswith(b"Uid:"):
@@ -79,7 +79,7 @@ def runs_as(process: Path, users: Collection[int]) -> bool:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether only this machine has the address."""
+    """Return whether `address` is a loopback address."""
     try:
         return _unmapped(ipaddress.ip_address(address)).is_loopback
     except ValueError:
@@ -87,7 +87,7 @@ def is_loopback(address: str) -> bool:
 
 
 def _host(digits: str) -> str:
-    """The kernel prints an address as words of four bytes, each in the processor's order."""
+    """Parse an address from /proc, which the kernel prints as 32-bit words in host byte order."""
     packed = b"".join(int(digits[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(digits), 8))
     return str(_unmapped(ipaddress.ip_address(packed)))
 

@@ -1,14 +1,13 @@
-"""Whether a caller counts as being on the server's machine: the one rule for the page, the HTTP commands, metrics and
-takeovers.
+"""Decides whether a caller is on the server's machine, for the web UI, HTTP commands, metrics and takeovers.
 
-A loopback address proves nothing, and neither does a socket's user: proxies, port-forwards and sidecars have both.
+Neither a loopback address nor a socket's user proves this, because proxies, port forwards and sidecars have both.
 
-    OWNER      shows the server's token, which takes read access to its data directory; no log has it
-    LOCAL      is curl or wget, run by the server's user or root: the kernel shows that it holds the other end
-    STRANGER   everybody else
+    OWNER       presents the server's token, which requires read access to the data directory and is never logged
+    LOCAL       is curl or wget, run by the server's user or root; the kernel shows that it holds the client socket
+    UNTRUSTED   everybody else
 
-Anybody can call a program curl, so the name only tells it from a proxy. What counts is the user, who could read the
-token anyway. Both proofs count only from a loopback address, and not where a proxy names itself.
+Any program can be named curl, so the name only distinguishes a direct client from a proxy. The trust rests on the user,
+who could read the token anyway. Both proofs require a loopback address, and a request without proxy headers.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ HOW_TO_PROVE: Final = (
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
 _DIRECT_CLIENTS: Final = ("curl", "wget")
-_LOOKS: Final = 3
-"""The kernel's table is read in pieces, and may skip a socket while others come and go."""
+_TABLE_READS_MAX: Final = 3
+"""How often to read the kernel's socket table. It is read in chunks, and may skip a socket while others change."""
 
 
 class Locality(IntEnum):
-    """What a caller has proved. Each has the rights of the one before; the owner is also super."""
+    """A caller's level of trust. Each level includes the rights of the previous one, and the owner is also super."""
 
     STRANGER = 0
     LOCAL = 1
@@ -43,13 +42,13 @@ class Locality(IntEnum):
 
 
 def is_owner(token: str, shown: Iterable[str], address: str) -> bool:
-    """Whether a caller at `address` has shown the server's token. A server without a token has no owner."""
+    """Return whether a caller at `address` has presented the server's token. Without a token, there is no owner."""
     is_shown = any(hmac.compare_digest(each.encode(errors="replace"), token.encode()) for each in shown)
     return bool(token) and is_shown and local_sockets.is_loopback(address)
 
 
 def names_a_proxy(headers: Mapping[str, str]) -> bool:
-    """Whether the headers of a request say that a proxy has passed it on."""
+    """Return whether the headers show that a proxy forwarded the request."""
     return any(name in headers for name in _PROXY_HEADERS)
 
 
@@ -61,12 +60,12 @@ async def over_http(
     own_port: int,
     threads: trio.CapacityLimiter | None = None,
 ) -> Locality:
-    """The locality of a request that has come from `peer` to `own_port`."""
+    """Return the locality of an HTTP request from `peer` to `own_port`."""
     if names_a_proxy(headers) or not local_sockets.is_loopback(peer[0]):
         return Locality.STRANGER
     if is_owner(token, shown, peer[0]):
         return Locality.OWNER
-    # The header proves nothing; it only spares browsers and scrapers the look into /proc.
+    # The header proves nothing. It only avoids searching /proc for browsers and scrapers.
     claims = headers.get("user-agent", "").lower().startswith(_DIRECT_CLIENTS)
     if claims and await trio.to_thread.run_sync(_is_direct, peer, own_port, limiter=threads):
         return Locality.LOCAL
@@ -80,7 +79,7 @@ def _is_direct(peer: tuple[str, int], own_port: int) -> bool:
         if program in _DIRECT_CLIENTS and local_sockets.runs_as(process, {0, os.geteuid()})
         for name in local_sockets.open_files(process)
     }
-    for _ in range(_LOOKS if held else 0):
+    for _ in range(_TABLE_READS_MAX if held else 0):
         ends = [end for end in local_sockets.tcp_sockets(peer[1]) if (end.host, end.remote_port) == (peer[0], own_port)]
         if ends:
             return all(end.name in held for end in ends)

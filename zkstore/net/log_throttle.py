@@ -1,4 +1,4 @@
-"""Holds back log lines that repeat: one is written now and then, with the number of the others."""
+"""Rate-limits repeated log lines, and reports how many were suppressed."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ LINE_EVERY_MS: Final = 1_000
 
 
 class Repetition:
-    """The recent log lines. Lines are alike if their `what` is the same text."""
+    """Tracks recently logged lines. Two lines count as repeats if their `what` is equal."""
 
     __slots__ = ("_every_ms", "_logged")
 
     def __init__(self, every_ms: int = LINE_EVERY_MS) -> None:
         self._every_ms = every_ms
-        self._logged: dict[str, tuple[int, int]] = {}  # when, and how many were kept back since
+        self._logged: dict[str, tuple[int, int]] = {}  # when each was logged, and how many were suppressed since
 
     def may_say(self, what: str, now_ms: int) -> bool:
-        """Whether to write the line now; if not, it is counted."""
+        """Return whether to log the line now. Otherwise count it as suppressed."""
         if what in self._logged:
             logged_ms, count = self._logged[what]
             self._logged[what] = (logged_ms, count + 1)
@@ -26,7 +26,9 @@ class Repetition:
         return True
 
     def due(self, now_ms: int) -> list[tuple[str, int]]:
-        """The lines that were held back for long enough, with their counts. Call it now and then, and log each."""
+        """Return the suppressed lines whose interval has passed, with their counts. Call this periodically, and log
+        them.
+        """
         lines = []
         for what, (logged_ms, count) in list(self._logged.items()):
             if now_ms - logged_ms >= self._every_ms:

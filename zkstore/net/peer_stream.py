@@ -1,7 +1,7 @@
-"""A stream to another server, read and written in the client port's own loop.
+"""A stream to another server that is read and written from the client port's loop.
 
-While clients are busy, that loop gives trio's other tasks a turn only every few milliseconds. In a task, the stream
-would delay by that much both the changes that arrive and the writes that are forwarded.
+While clients are busy, that loop yields to other trio tasks only every few milliseconds. Serving the stream in a task
+would add that delay to both incoming txns and forwarded writes.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ import trio
 
 from zkstore import limits, system
 
-_LOOK_S: Final = 0.005
+_POLL_INTERVAL_S: Final = 0.005
 
 
 class PeerStream:
-    """Serves one stream at a time. Data that does not arrive in `turn`, as over TLS, is passed on through `tells`.
+    """Serves one stream at a time. Data that arrives outside `turn`, as it does over TLS, is delivered via `tells`.
 
     Attributes:
-        descriptor: readable when `turn` has something to do.
+        descriptor: readable when `turn` has work to do.
     """
 
     def __init__(self, tells: Callable[[Callable[[], None]], None]) -> None:
@@ -30,7 +30,7 @@ class PeerStream:
         self._poller = system.new_poller()
         self.descriptor = self._poller.fileno()
         self._source = -1
-        self._hear: Callable[[bytes], None] = lambda _: None
+        self._on_data: Callable[[bytes], None] = lambda _: None
         self._is_full: Callable[[], bool] = lambda: False
         self._pause = trio.Event()
         self._is_over = False
@@ -39,7 +39,7 @@ class PeerStream:
     async def listen(
         self, stream: trio.abc.ReceiveStream, hear: Callable[[bytes], None], is_full: Callable[[], bool]
     ) -> None:
-        """Pass what arrives to `hear`, until the other side closes. Nothing is read while `is_full` returns True.
+        """Pass incoming data to `hear` until the other side closes. Reading pauses while `is_full` returns True.
 
         Raises trio.BrokenResourceError.
         """
@@ -49,10 +49,10 @@ class PeerStream:
         async for data in stream:
             self._tells(partial(hear, bytes(data)))
             while is_full():
-                await trio.sleep(_LOOK_S)
+                await trio.sleep(_POLL_INTERVAL_S)
 
     async def _watch(self, source: int, hear: Callable[[bytes], None], is_full: Callable[[], bool]) -> None:
-        self._source, self._hear, self._is_full = source, hear, is_full
+        self._source, self._on_data, self._is_full = source, hear, is_full
         self._is_over, self._error = False, None
         try:
             while not self._is_over:
@@ -63,16 +63,16 @@ class PeerStream:
                 finally:
                     self._poller.unregister(source)
                 while is_full():
-                    await trio.sleep(_LOOK_S)
+                    await trio.sleep(_POLL_INTERVAL_S)
         finally:
             self._source = -1
         if self._error is not None:
             raise trio.BrokenResourceError from self._error
 
     def say(self, data: bytes) -> int:
-        """Send what the system takes at once, and return the number of bytes.
+        """Write as much as the socket accepts without blocking, and return the number of bytes.
 
-        The caller sends the rest through the stream, and all of it over TLS.
+        The caller sends the rest through the stream. Over TLS, this writes nothing.
         """
         if self._source < 0:
             return 0
@@ -82,7 +82,7 @@ class PeerStream:
             return 0  # The next read or write will report the error.
 
     def turn(self) -> None:
-        """Take what has arrived."""
+        """Read and deliver the data that has arrived."""
         if not self._poller.poll(0) or self._pause.is_set():
             return
         try:
@@ -92,7 +92,7 @@ class PeerStream:
         except OSError as error:
             data, self._error = b"", error
         if data:
-            self._hear(data)
+            self._on_data(data)
         self._is_over = not data
         if self._is_over or self._is_full():
             self._pause.set()

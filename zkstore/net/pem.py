@@ -1,7 +1,7 @@
-"""Repairs users' PEM text so that OpenSSL reads it, and hands it over as a file.
+r"""Normalises PEM text so that OpenSSL accepts it, and exposes it as a file.
 
-Files are joined without a line end between them, come out of variables with `\\n` for line ends or none at all, are
-indented as they were in YAML, or were saved as UTF-16. What stands between BEGIN and END is the same in all of them.
+Users' PEM files are often concatenated without a newline, taken from variables with `\\n` escapes or no newlines,
+indented as in YAML, or saved as UTF-16. The base64 between BEGIN and END survives all of these.
 """
 
 from __future__ import annotations
@@ -20,27 +20,27 @@ _COLUMNS: Final = 64
 
 
 class Block(NamedTuple):
-    """One object: `label` is what BEGIN says, `text` all of it, with its line ends."""
+    """One PEM object. `label` is the label in its BEGIN line, and `text` is the whole object, including newlines."""
 
     label: str
     text: str
 
 
 def blocks(content: bytes) -> list[Block]:
-    """All objects of a file, in their order. Raises ValueError with a sentence if one is cut off."""
+    """Return all PEM objects in a file, in order. Raises ValueError if one is truncated."""
     text = _ESCAPED_LINE_END.sub("\n", decoding.decode(content))
-    complete = [Block(match[1], _written_again(match[1], match[2])) for match in _BLOCK.finditer(text)]
+    complete = [Block(match[1], _reformat(match[1], match[2])) for match in _BLOCK.finditer(text)]
     if text.count("-----BEGIN ") > len(complete):
         raise ValueError("a -----BEGIN line has no matching -----END line; copy the whole file again")
     return complete
 
 
 def in_memory(text: str) -> AbstractContextManager[str]:
-    """A path for a library that reads only files, valid within the context; see `system.secret_file`."""
+    """Provide `text` under a temporary path, for a library that reads only files; see `system.secret_file`."""
     return system.secret_file(text.encode("ascii", "replace"))
 
 
-def _written_again(label: str, inside: str) -> str:
+def _reformat(label: str, inside: str) -> str:
     headers = []
     while match := _HEADER.match(inside):
         headers.append(match[1].strip())

@@ -1,4 +1,4 @@
-"""Asks the kernel about a TCP connection: whether the other side is still there, and whether it reads."""
+"""Queries the kernel about a TCP connection: whether the peer is still there, and whether it is reading."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from zkstore import system
 
 
 def is_open(sock: socket.socket) -> bool:
-    """Whether neither side has said that it is done."""
+    """Return whether neither side has shut down the connection."""
     return system.tcp_status(sock)[0]
 
 
 def silence_ms(sock: socket.socket) -> int:
-    """For how long nothing has come."""
+    """Return the time since anything was last received."""
     return system.tcp_status(sock)[1]
 
 
 def unacknowledged_bytes(sock: socket.socket) -> int:
-    """How much of what was sent has not arrived; it changes as long as the other side reads."""
+    """Return how many sent bytes are unacknowledged. The number keeps changing while the peer reads."""
     return system.unacknowledged_bytes(sock)
 
 
 def probe(socks: Iterable[socket.socket]) -> None:
-    """Have the system ask whether the other sides are there; a socket fails within three seconds where one is not."""
+    """Enable TCP keepalive, so that a socket whose peer is gone fails within three seconds."""
     for sock in socks:
         with suppress(OSError):
             if not sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):

@@ -1,10 +1,7 @@
-"""One connection's TLS, as bytes in and bytes out: the reactor owns the socket, OpenSSL sees only memory.
+"""TLS over memory buffers: the reactor owns the socket, and OpenSSL sees only bytes.
 
-A TLS connection is served by the same loop as all others. A trio task per connection with trio's own SSLStream was
-measured against it, with 40-byte requests and 200-byte answers on 2 cores: 14,000 requests/s at 100 connections and
-10,500 at 500, where this gave 28,000 and 21,500; with 16 requests in flight each 208,000 against 392,000.
-
-What each port adds, mainly its error messages, is in `client_tls` and `peers.tls`.
+This lets one loop serve TLS and plaintext connections alike, which is about twice as fast as a trio task with an
+SSLStream per connection. `ClientTls` and `PeerTls` add what is specific to each port, mainly the error messages.
 """
 
 from __future__ import annotations
@@ -17,19 +14,20 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 
 HELLO: Final = 0x16
-"""First byte of a TLS connection. In the ZooKeeper protocol it would be the first of a frame of 369 MB."""
+"""The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
 
 
 class TlsChannel:
-    """One side of one connection; `dialled` is the host that this side has dialled, None at the side that was dialled.
+    """One side of a TLS connection. `dialled` is the server's host name on the client side, and None on the server
+    side.
 
     Attributes:
-        is_established: the handshake is done; `seal` may be called.
-        is_closed: the other side has said that nothing more comes.
+        is_established: the handshake is complete, so `encrypt` may be called.
+        is_closed: the other side has sent close_notify.
     """
 
-    _other: ClassVar[str]  # what messages call the other end
-    _complaints: ClassVar[Mapping[str, str]]  # by OpenSSL's name of what went wrong
+    _other_side: ClassVar[str]  # what error messages call the other side
+    _error_messages: ClassVar[Mapping[str, str]]  # error messages, keyed by OpenSSL's reason
 
     __slots__ = ("_incoming", "_outgoing", "_tls", "is_closed", "is_established")
 
@@ -42,14 +40,14 @@ class TlsChannel:
         self.is_closed = False
 
     def unseal(self, data: bytes) -> bytes:
-        """The plain bytes that the other side sent; b"" if more input is needed. Raises ProtocolError."""
+        """Feed in received bytes, and return the plaintext, or b"" if more input is needed. Raises ProtocolError."""
         self._incoming.write(data)
         plain: list[bytes] = []
         try:
             if not self.is_established:
                 self._tls.do_handshake()
                 self.is_established = True
-                self._take_certificate(self._tls.getpeercert(binary_form=True))
+                self._check_certificate(self._tls.getpeercert(binary_form=True))
             while chunk := self._tls.read(limits.RECEIVE_BYTES):
                 plain.append(chunk)
             self.is_closed = True
@@ -61,35 +59,35 @@ class TlsChannel:
             raise ProtocolError(f"TLS: {self.complaint(error)}") from None
         return b"".join(plain)
 
-    def _take_certificate(self, certificate: bytes | None) -> None:
-        """The handshake is done, and this is what the other side has shown, in DER. May raise ProtocolError."""
+    def _check_certificate(self, certificate: bytes | None) -> None:
+        """Check the other side's DER certificate once the handshake is complete. May raise ProtocolError."""
 
     def seal(self, data: bytes) -> bytes:
-        """`data` for the socket, after what TLS itself has to say. Raises ssl.SSLError."""
+        """Encrypt `data`, and return it after any pending handshake messages or alerts. Raises ssl.SSLError."""
         rest = memoryview(data)
         while rest:
             rest = rest[self._tls.write(rest) :]
         return self._outgoing.read()
 
     def outgoing(self) -> bytes:
-        """TLS's own pending bytes, such as handshake messages and alerts."""
+        """Return the pending handshake messages and alerts."""
         return self._outgoing.read()
 
     @classmethod
     def complaint(cls, error: ssl.SSLError) -> str:
-        """What went wrong, in words for the operator."""
+        """Describe a TLS error for the operator."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            return f"{cls._other}'s certificate is not accepted: {error.verify_message}"
+            return f"{cls._other_side}'s certificate is not accepted: {error.verify_message}"
         if is_hang_up(error):
-            return f"{cls._other} has closed the connection"
+            return f"{cls._other_side} has closed the connection"
         reason = error.reason or str(error)
-        return cls._complaints.get(reason, reason.replace("_", " ").lower())
+        return cls._error_messages.get(reason, reason.replace("_", " ").lower())
 
 
 def is_hang_up(error: BaseException | None) -> bool:
-    """Whether the other side has closed a TLS connection without an alert.
+    """Return whether `error` means that the other side closed a TLS connection without an alert.
 
-    The error for that depends on timing, and on the versions of Python and OpenSSL.
+    The exact error depends on timing, and on the versions of Python and OpenSSL.
     """
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionResetError | BrokenPipeError):
         return True

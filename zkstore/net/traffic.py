@@ -1,8 +1,8 @@
-"""What the client port sees of its traffic, for metrics.
+"""Samples the client port's traffic for metrics.
 
-Measuring each request would cost too much. So the port samples one turn of its loop every 50 ms, which is every turn
-under light load. The sample stands for all requests since the previous one. If a turn has no requests, as when a client
-connects, the next turn is sampled instead.
+Measuring every request would cost too much. So the port samples one turn of its loop every 50 ms, which is every turn
+under light load, and extrapolates to all requests since the previous sample. If a turn has no requests, as when a
+client connects, the next turn is sampled instead.
 """
 
 from __future__ import annotations
@@ -17,39 +17,39 @@ from zkstore.replica.state import ReplicaState
 from zkstore.summary import Summary
 from zkstore.wire.opcodes import WRITES, Opcode
 
-_LOOK_EVERY_S: Final = 0.05
+_SAMPLE_INTERVAL_S: Final = 0.05
 _HEAD: Final = Struct(">iiii")  # a frame's length, xid, opcode, and the length of its path
 _WITHOUT_PATH: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ, Opcode.RECONFIG, Opcode.CLOSE_SESSION, Opcode.PING})
 _NAMESPACES_MAX: Final = 100
 _NAME_BYTES_MAX: Final = 1_000
-_FRAMES_MAX: Final = 4  # of one client, looked at in one turn
+_FRAMES_MAX: Final = 4  # the most frames of one client that a sample inspects
 
 OTHERS: Final = "/"
-"""Stands for all namespaces after the first hundred; no znode can have this name."""
+"""The label for all namespaces after the first hundred. No znode can have this name."""
 
 
 class Traffic:
-    """One port's traffic.
+    """One port's traffic metrics.
 
     Attributes:
-        received_bytes, answered_bytes: of requests and of answers to reads, without what TLS puts around them.
-        reads_ms: from the beginning of a turn until the answers to its reads were sent.
-        answer_bytes: what was answered to a client at once; `last_answer_bytes` is the newest, -1 before there is one.
-        read_bytes, written_bytes: by the first part of the znode's path.
-        request: what a client has asked last, as it was before TLS, in a turn that is looked at.
-        failed_handshakes: of TLS.
-        silent: connections that were closed because they never asked for a session.
+        received_bytes, answered_bytes: the size of requests and of replies to reads, without TLS overhead.
+        reads_ms: the time from the start of a turn until the replies to its reads were sent.
+        answer_bytes: the bytes sent to a client in one go. `last_answer_bytes` is the latest value, or -1 if none.
+        read_bytes, written_bytes: keyed by namespace, which is the first component of a znode's path.
+        request: the plaintext of the last request in a sampled turn.
+        failed_handshakes: the number of failed TLS handshakes.
+        silent: the number of connections that were closed because they never requested a session.
     """
 
     def __init__(self, replica: ReplicaState) -> None:
         self.request = b""
         self._replica = replica
-        self._look_again_s = self._began_s = 0.0
+        self._next_sample_s = self._began_s = 0.0
         self._in_bytes = self._out_bytes = 0
         self.reset()
 
     def reset(self) -> None:
-        """Start the counters again, as the word srst asks. The replica's figures are reset at the same time."""
+        """Reset the counters, for the `srst` command. The replica's stats are reset at the same time."""
         self.received_bytes = self.answered_bytes = 0
         self.failed_handshakes = self.silent = 0
         self.reads_ms = Summary()
@@ -60,23 +60,23 @@ class Traffic:
         self._began_requests = self._seen_requests = self._seen_reads = 0
 
     def is_look_due(self, now_s: float) -> bool:
-        """Whether the next turn is to be looked at."""
-        if now_s < self._look_again_s:
+        """Return whether to sample the next turn."""
+        if now_s < self._next_sample_s:
             return False
-        self._look_again_s = now_s + _LOOK_EVERY_S
+        self._next_sample_s = now_s + _SAMPLE_INTERVAL_S
         return True
 
     def begin_turn(self, now_s: float) -> None:
-        """Requests have arrived."""
+        """Start a sample, before the turn's requests are processed."""
         self._began_s = now_s
         self._began_requests = self._replica.figures.requests
         self._in_bytes = self._out_bytes = 0
 
     def look(self, arrived: Sequence[tuple[Connection, bytes]]) -> None:
-        """Look at clients that were served together, and whose answers are not sent yet.
+        """Sample a batch of clients after their requests are processed, and before their replies are sent.
 
-        A client without a session is opening one, or sends a four-letter word, whose answer may be longer than all
-        others.
+        Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be
+        larger than all others.
         """
         arrived = [each for each in arrived if each[0].conversation.session_id]
         for connection, data in arrived:
@@ -91,15 +91,15 @@ class Traffic:
                 self.answer_bytes.add(self.last_answer_bytes)
 
     def end_turn(self, now_s: float) -> bool:
-        """All answers that were ready are sent. False if the turn had no requests, and so gave no sample."""
+        """Finish a sample after the replies are sent. Return False if the turn had no requests to sample."""
         figures = self._replica.figures
         requests, reads = figures.requests, figures.reads
-        looked_at = requests - self._began_requests
-        if looked_at <= 0:
+        sampled = requests - self._began_requests
+        if sampled <= 0:
             return False
         times = requests - self._seen_requests
-        self.received_bytes += self._in_bytes * times // looked_at
-        self.answered_bytes += self._out_bytes * times // looked_at
+        self.received_bytes += self._in_bytes * times // sampled
+        self.answered_bytes += self._out_bytes * times // sampled
         if reads > self._seen_reads:
             self.reads_ms.add((now_s - self._began_s) * 1000, reads - self._seen_reads)
         self._note_paths(self.request, times)
@@ -107,7 +107,7 @@ class Traffic:
         return True
 
     def _note_paths(self, data: bytes, times: int) -> None:
-        """Count bytes by namespace; the first requests stand for all."""
+        """Count bytes by namespace, extrapolating from the first few requests in `data`."""
         starts: list[int] = []
         at = 0
         while len(data) - at >= _HEAD.size and len(starts) < _FRAMES_MAX:

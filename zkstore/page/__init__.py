@@ -1,15 +1,15 @@
-"""The page: the tree in a browser, as it is and as it was at any moment that is kept.
+"""The web UI: browse and edit the tree, now or at any point in the retained history.
 
-    questions   reading          one znode, its children, a search, an export
-    (GET)       history          versions, txns, the differences between two moments
-                deleted_znodes   what can be brought back
+    read_api    reading          a znode, its children, search, export
+    (GET)       history          versions, txns, the differences between two points in time
+                deleted_znodes   deleted znodes that can be restored
                 undo_review      the writes that an undo would make
-                recipes          who holds a lock, who leads, which services are there
-                server_facts     the server, its ensemble and its sessions
-                live             changes, as they happen
-    orders      writing          through a client inside the server, with the visitor's rights
+                recipes          lock holders, election leaders and registered services
+                server_status    the server, its ensemble and its sessions
+                change_stream    live change notifications
+    write_api   writing          writes through an in-process client, with the user's rights
     (POST)
 
-This room makes the JSON, and knows who the visitor is. Elsewhere: what the past was and who may see it (`past`), how a
-write is made (`client`), how HTTP works (`net.http`). The browser's half is in `web/`, and `web_page` serves it.
+This package builds the JSON API and authenticates users (`users`). Other packages provide history and its access rules
+(`past`), writes (`client`) and HTTP (`net.http`). The browser code is in `static/`, and `assets` serves it.
 """

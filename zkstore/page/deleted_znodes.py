@@ -1,8 +1,8 @@
-"""Znodes that were deleted, the newest first, each with all that went with it: only super sees them.
+"""Lists deleted znodes, newest first and grouped by subtree. Only super may see them.
 
-A subtree is deleted from below, by as many txns as it has znodes. What went within a minute of its parent counts as
-deleted with it, so that one line stands for the whole, as it was before the first of these txns. What went before
-something was created there is another matter: no tree ever had both.
+A subtree is deleted bottom-up, with up to one txn per znode. A znode deleted within a minute of its parent is grouped
+with the parent, so one row represents the whole subtree as it was before the first of these txns. A znode deleted
+before something else was created in that subtree is listed separately, because the two never existed together.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from zkstore.page.history import who
 from zkstore.page.reading import PageReader
 from zkstore.past.walk import WalkBack
 
-_LOOKED_AT_MAX: Final = 200_000
+_SCANNED_MAX: Final = 200_000
 _FOUND_MAX: Final = 5_000
-_TOGETHER_MS: Final = 60_000
+_GROUP_WINDOW_MS: Final = 60_000
 
 
 class _Deletion(NamedTuple):
-    """`top` is the path that it counts to."""
+    """One deleted znode. `top` is the root of the subtree that it is grouped with."""
 
     zxid: int
     time_ms: int
@@ -34,17 +34,17 @@ class _Deletion(NamedTuple):
 
 
 def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
-    """What was deleted at and below a path, is not there today, and went before the zxid `before`; some of it.
+    """Return a batch of the znodes at or below a path that were deleted before the zxid `before` and do not exist now.
 
-    Ephemeral znodes that went with their sessions are left out. Raises NoAuthError for everybody but super.
+    Ephemeral znodes that ended with their sessions are omitted. Raises NoAuthError unless the reader is super.
     """
     if not reader.asker.is_super:
         raise NoAuthError(below)
-    walk = WalkBack(reader.trees, before, _LOOKED_AT_MAX)
+    walk = WalkBack(reader.trees, before, _SCANNED_MAX)
     until = walk.last - 1
     today = reader.trees.now()
     found: dict[bytes, _Deletion] = {}
-    growth: dict[bytes, int] = {}  # when something was created last at or below a path
+    last_create: dict[bytes, int] = {}  # the zxid of the last create at or below each path
     for zxid, txn in walk:
         for part in reversed(parts_of(txn)):
             path = part.path if isinstance(part, CreateTxn | DeleteTxn) else b""
@@ -53,16 +53,16 @@ def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
             if isinstance(part, DeleteTxn):
                 found.setdefault(path, _Deletion(zxid, txn.time_ms, txn.session_id, path))
             elif path in found and found[path].zxid == zxid:
-                del found[path]  # made and deleted by one txn, it never was in any tree
+                del found[path]  # created and deleted by one txn, so it was never visible
             else:
-                while path not in growth and path != ROOT:
-                    growth[path] = zxid
+                while path not in last_create and path != ROOT:
+                    last_create[path] = zxid
                     path = parent_of(path)
         if len(found) >= _FOUND_MAX:
             break
     origins = walk.origins({deletion.session_id for deletion in found.values()})
     return {
-        "gone": _grouped(reader, found, growth, origins),
+        "gone": _grouped(reader, found, last_create, origins),
         "before": zxids.text(walk.last),
         "until": zxids.text(until),
         "is_all": walk.is_all,
@@ -70,14 +70,14 @@ def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
 
 
 def _grouped(
-    reader: PageReader, found: dict[bytes, _Deletion], growth: dict[bytes, int], origins: OriginNotes
+    reader: PageReader, found: dict[bytes, _Deletion], last_create: dict[bytes, int], origins: OriginNotes
 ) -> list[dict[str, Any]]:
     groups: dict[bytes, list[_Deletion]] = {}
     for path in sorted(found):  # parents come before their children
         deletion = found[path]
         parent = found.get(parent_of(path)) if path != ROOT else None
-        is_soon = parent is not None and abs(parent.time_ms - deletion.time_ms) <= _TOGETHER_MS
-        if parent is not None and is_soon and deletion.zxid > growth.get(parent.top, 0):
+        is_soon = parent is not None and abs(parent.time_ms - deletion.time_ms) <= _GROUP_WINDOW_MS
+        if parent is not None and is_soon and deletion.zxid > last_create.get(parent.top, 0):
             deletion = found[path] = deletion._replace(top=parent.top)
         groups.setdefault(deletion.top, []).append(deletion)
     tops = sorted(groups, key=lambda path: found[path].zxid, reverse=True)

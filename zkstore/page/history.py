@@ -1,4 +1,4 @@
-"""History as JSON: how far back you can look, a znode's versions, the txns, and what differs between two moments."""
+"""History as JSON: the retained range, a znode's versions, txns, and the differences between two points in time."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ _VERSIONS_MAX: Final = 500
 _VERSION_BYTES_MAX: Final = 16 << 10
 _TICKS: Final = 160
 _EPOCHS_MAX: Final = 100
-_TXNS_LOOKED_AT_MAX: Final = 50_000
+_TXNS_SCANNED_MAX: Final = 50_000
 _CHANGES_LISTED_MAX: Final = 5_000
 _CHANGES_MAX: Final = 1000
-_PATHS_A_TXN_MAX: Final = 20
+_PATHS_PER_TXN_MAX: Final = 20
 
 
 def reach(reader: PageReader) -> dict[str, Any]:
-    """The span of time that can be seen, with moments spread over its txns: where they lie close, much happened."""
+    """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
     trees = reader.trees
     source, end = trees.source(), trees.end_zxid
     facts = source.facts
     ticks = []
-    if facts.has_segments or facts.first_time_ms is not None:  # that of a backup's log
+    if facts.has_segments or facts.first_time_ms is not None:  # a backup's log has only a first time
         known, trees.times_ms = trees.times_ms, {}
         spread = _spread(source, trees.first_zxid, end)
         for zxid in spread:
@@ -55,15 +55,15 @@ def reach(reader: PageReader) -> dict[str, Any]:
 
 
 def moment(reader: PageReader, at: str) -> dict[str, Any]:
-    """The last zxid up to a moment, and when it was proposed; null where the log does not hold it."""
+    """Return the last zxid at or before a point in time, and when it was proposed (null if the log lacks it)."""
     zxid = reader.trees.resolve(at)
     return {"zxid": zxids.text(zxid), "time_ms": _time_ms(reader.trees.source(), zxid)}
 
 
 def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
-    """Zxids with as many txns between each two, and both ends. Each epoch counts from its own beginning.
+    """Return both ends of a range, and zxids evenly spaced between them. Each epoch is counted from its own start.
 
-    They are multiples of a power of two, so most stay the same while history grows.
+    The inner zxids are multiples of a power of two, so most of them stay the same as history grows.
     """
     spans: list[tuple[int, int]] = []
     upper = end_zxid
@@ -87,14 +87,14 @@ def _time_ms(source: Source, zxid: int) -> int | None:
 
 
 def _tick_ms(source: Source, zxid: int) -> int:
-    """When a txn was proposed; 0 if it is not in the log, or is one of the empty writes that a lock's holder makes."""
+    """Return when a txn was proposed, or 0 if it is not in the log or is one of a lock holder's empty multis."""
     for _, txn in source.txns(zxid - 1, zxid):
         return 0 if isinstance(txn, MultiTxn) and not txn.changes else txn.time_ms
     return 0
 
 
 def versions(reader: PageReader, path: bytes) -> dict[str, Any]:
-    """All that happened to a znode, the newest first. Raises NoAuthError, and NoNodeError for what is not there."""
+    """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
     trees, asker = reader.trees, reader.asker
     today = trees.today(path)
     asker.demand_open(path, today)
@@ -128,7 +128,7 @@ def _version_value(reader: PageReader, version: Version, origins: OriginNotes) -
 
 
 def who(reader: PageReader, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
-    """The session and origin of a txn, as far as the reader may know."""
+    """Return the session and origin of a txn, as far as the reader may see them."""
     if not reader.sees_people or not session_id:
         return {"session": "" if session_id else "server"}
     origin = values.origin_value(origins.at(session_id, zxid))
@@ -139,12 +139,12 @@ def who(reader: PageReader, zxid: int, session_id: int, origins: OriginNotes) ->
 
 
 def txns(reader: PageReader, below: bytes, before: str, count: int, after: str = "") -> dict[str, Any]:
-    """The newest txns at or below a path that the reader may see, after the zxid `after` and before `before`.
+    """Return the newest visible txns at or below a path, between the zxids `after` and `before` (both exclusive).
 
-    `until` is the newest one looked at. Txns with hundreds of changes come fewer than `count` at a time, because the
-    rights to each change take a while to check.
+    `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
+    many changes, because each change needs a permission check.
     """
-    back = walk.WalkBack(reader.trees, before, _TXNS_LOOKED_AT_MAX)
+    back = walk.WalkBack(reader.trees, before, _TXNS_SCANNED_MAX)
     until, after_zxid = back.last - 1, reader.trees.resolve(after) if after else 0
     hearing = None if reader.asker.is_super else walk.HearingBack(reader.asker, reader.trees, until)
     found: list[dict[str, Any]] = []
@@ -169,7 +169,7 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
                 "zxid": zxids.text(zxid),
                 "time_ms": txn.time_ms,
                 "changes": [
-                    [txn_listing.NAMES[part.kind], values.text(path)] for part, path in changes[:_PATHS_A_TXN_MAX]
+                    [txn_listing.NAMES[part.kind], values.text(path)] for part, path in changes[:_PATHS_PER_TXN_MAX]
                 ],
                 "count": len(changes),
                 **who(reader, zxid, txn.session_id, origins),
@@ -183,11 +183,11 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
     }
 
 
-# --- two moments --------------------------------------------------------------------------------------
+# --- differences --------------------------------------------------------------------------------------
 
 
 def changes(reader: PageReader, below: bytes, since: str, until: str) -> dict[str, Any]:
-    """What differs at and below a path between two moments, by the txns between them."""
+    """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
     trees, asker = reader.trees, reader.asker
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:

@@ -1,9 +1,9 @@
-"""What changes, as it happens: each page says which znodes it shows, and hears when one of them has changed.
+"""Live updates: each browser tab registers the znodes that it shows, and is notified when one changes.
 
-A page tells the Stats that it knows of. So nothing is missed between its last reading and the first event, nor while it
-was cut off: what differs is told at once. Several times a second the records are compared with those of the last look,
-which costs some ten nanoseconds a znode, however much is written meanwhile. All pages look at the same moment, so that
-many of them disturb a server no more often than one.
+A tab sends the Stat fields that it last read, and any difference is reported immediately. So no change is missed before
+the first event, or during a disconnection. After that, the records are polled several times a second. A poll is one
+identity comparison per znode, however many writes occurred. All tabs poll at the same instant, so many tabs interrupt
+the server no more often than one.
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ from zkstore.page import values
 from zkstore.page.reading import PageReader
 from zkstore.page.visitors import Visitor
 
-_LOOKS_A_SECOND: Final = 5
+_POLLS_PER_SECOND: Final = 5
 WATCHED_MAX: Final = 2000
-_WATCHED_BYTES_MAX: Final = 128 << 10  # of their paths, which stay in memory while the page is open
+_WATCHED_BYTES_MAX: Final = 128 << 10  # the total size of the paths, which stay in memory while the tab is open
 
 Known = Sequence[Any] | None
-"""czxid, mzxid, pzxid and the version of the ACL, as a page has read them; None for a znode that was not there."""
+"""A znode's czxid, mzxid, pzxid and ACL version as a tab last read them, or None if the znode did not exist."""
 
 
 class Stream:
-    """One page that listens.
+    """The change notifications for one browser tab.
 
     Attributes:
-        visitor: the visitor that has it open; None without a cookie.
+        visitor: the user who has the tab open, or None without a cookie.
     """
 
     def __init__(self, reader: PageReader, facts: Callable[[], str]) -> None:
-        """`facts`, JSON, are sent every second."""
+        """`facts` returns the server's status as JSON, which is sent every second."""
         self.visitor: Visitor | None = None
         self._reader = reader
         self._facts = facts
         self._records: dict[bytes, bytes | None] = {}
-        self._late: dict[bytes, str] = {}
+        self._pending: dict[bytes, str] = {}
         self._turn = 0
 
     def belong_to(self, visitor: Visitor | None) -> None:
-        """Count it among this visitor's pages from now on. Many get their cookie when the page is open already."""
+        """Assign the stream to a user. Many users get their cookie only after the tab is open."""
         if self.visitor is not None:
             self.visitor.streams -= 1
         if visitor is not None:
@@ -54,13 +54,16 @@ class Stream:
         self.visitor = visitor
 
     def show(self, shown: Mapping[str, Known], turn: int = 0) -> None:
-        """These znodes are shown from now on, and no others. What a page says twice at once may arrive in any order:
-        `turn` counts up, and what has a lower one than was heard is out of date."""
+        """Replace the set of watched znodes.
+
+        Concurrent requests may arrive out of order, so `turn` is a sequence number, and a call with an older one is
+        ignored.
+        """
         if turn < self._turn:
             return
         self._turn = turn
-        # One part of a page may have read a change since the last look. Its other parts still have to hear of it.
-        self._late = dict(self._changes())
+        # One component of the tab may have read a change since the last poll. The others must still be notified.
+        self._pending = dict(self._changes())
         tree = self._reader.trees.now()
         records: dict[bytes, bytes | None] = {}
         size = 0
@@ -70,28 +73,28 @@ class Stream:
                 break
             records[path] = record = tree.get(path)
             if (now := values.mark(record)) != known:
-                self._late[path] = _difference(known, now)
+                self._pending[path] = _difference(known, now)
         self._records = records
 
-    async def feed(self, give: Give) -> None:
-        """Send changes until the visitor has logged out, or cancelled."""
+    async def feed(self, emit: Give) -> None:
+        """Send changes until the user logs out, or until cancelled."""
         now = self._reader.trees.now
         zxid, sent_s = -1, -1
         while self.visitor is None or not self.visitor.has_left:
-            tree = now()  # anew each time: a follower that was away for long takes over a whole tree
-            if tree.zxid != zxid or self._late:
+            tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
+            if tree.zxid != zxid or self._pending:
                 zxid = tree.zxid
                 for path, what in self._changes():
-                    await give(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
-            look = int(trio.current_time() * _LOOKS_A_SECOND)
-            if look // _LOOKS_A_SECOND != sent_s:
-                sent_s = look // _LOOKS_A_SECOND
-                await give(ServerSentEvent(self._facts(), "facts"))
-            await trio.sleep_until((look + 1) / _LOOKS_A_SECOND)
+                    await emit(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
+            poll = int(trio.current_time() * _POLLS_PER_SECOND)
+            if poll // _POLLS_PER_SECOND != sent_s:
+                sent_s = poll // _POLLS_PER_SECOND
+                await emit(ServerSentEvent(self._facts(), "facts"))
+            await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
 
     def _changes(self) -> list[tuple[bytes, str]]:
         get = self._reader.trees.now().get
-        found, self._late = self._late, {}
+        found, self._pending = self._pending, {}
         for path, known in self._records.items():
             record = get(path)
             if record is not known:
@@ -105,7 +108,7 @@ class Stream:
 
 
 def _difference(before: Known, after: Known) -> str:
-    """The difference in a word; "" where there is none."""
+    """Name the kind of change, or return "" if there is none."""
     if before is None or after is None:
         return "" if before is after else "created" if before is None else "deleted"
     if before[0] != after[0]:

@@ -1,4 +1,4 @@
-"""Opens the page of a running server, or of files that no server owns."""
+"""Builds the web UI for a running server, or for files that no server is using."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from zkstore.server.view import ServerView
 
 
 class ServerOfPage(Protocol):
-    """What the page needs of a running server; `server.service.Service` is one."""
+    """What the web UI needs from a running server. `server.service.Service` implements it."""
 
     replica: Replica
     port: ClientPort
@@ -30,24 +30,24 @@ class ServerOfPage(Protocol):
 
     @property
     def view(self) -> ServerView:
-        """The server's configuration and figures."""
+        """The server's configuration and stats."""
 
 
 class Opened(NamedTuple):
-    """A page with its routes; `run` has to be running where it is of a server."""
+    """A web UI and its routes. For a running server, `run` must be running too."""
 
     page: Page
     routes: list[Route]
     sessions: Sessions | None
 
     async def run(self) -> None:
-        """Keep the visitors' sessions, until cancelled."""
+        """Maintain the users' sessions until cancelled."""
         if self.sessions is not None:
             await self.sessions.run()
 
 
 def of_server(server: ServerOfPage) -> Opened:
-    """The page of a running server."""
+    """Build the web UI for a running server."""
     replica, config = server.replica, server.view.config()
     settings = replica.settings
     trees = Trees(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
@@ -62,7 +62,7 @@ def of_server(server: ServerOfPage) -> Opened:
 
 
 def of_files(place: Path, log_directory: Path | None) -> Opened:
-    """The page of a data directory, a snapshot or a backup. Raises StorageError where it is none of these."""
+    """Build the web UI for a data directory, a snapshot or a backup. Raises StorageError for anything else."""
     trees = Trees(place, log_directory, None, memory.guard)
     trees.source()
     page = Page(str(place), trees, Visitors("zkstore-files", None), None)

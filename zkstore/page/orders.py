@@ -1,4 +1,4 @@
-"""What the browser orders, each by POST: log-ins, writes, and the znodes whose changes it wants to hear of."""
+"""The web UI's POST endpoints: login, writes, and registering znodes for live updates."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
 
 class Orders:
-    """The orders to one `Page` of a running server."""
+    """The POST handlers of one `WebApp`. They exist only for a running server."""
 
     def __init__(self, page: Page) -> None:
         self._page = page
 
     def routes(self) -> list[Route]:
-        """A POST route for each order."""
-        orders = {
+        """Return a route for each endpoint."""
+        handlers = {
             "login": self._log_in,
             "logout": self._log_out,
             "show": self._show,
@@ -44,14 +44,14 @@ class Orders:
             "acl": self._acl,
             "copy": self._copy,
             "import": self._import,
-            "take-back": self._take_back,
+            "take-back": self._undo,
         }
         return [
             Route("POST", f"/api/{name}", answering(work), _BYTES_MAX.get(name, self._page.body_bytes_max), True)
-            for name, work in orders.items()
+            for name, work in handlers.items()
         ]
 
-    # --- who and what ---------------------------------------------------------------------------
+    # --- login and live updates -------------------------------------------------------------------
 
     async def _log_in(self, request: Request) -> Response:
         page, given = self._page, await parameters.body(request)
@@ -157,9 +157,11 @@ class Orders:
         return self._done(request, visitor, {"count": count, "path": target}, warnings)
 
     async def _import(self, request: Request) -> Any:
-        """The body is the file itself: one string of JSON as long as that would hold up the server while it is read."""
+        """Import an export file. The body is the raw file, because parsing it as one JSON string would block the
+        server.
+        """
         target = self._path_of({"path": parameters.demanded(request, "path")})
-        client, visitor = await self._page.client(request)  # first, so that a stranger cannot send a long body
+        client, visitor = await self._page.client(request)  # authorise first, so that only a permitted user can upload
         with self._page.at_work(client):
             file = await request.read()
             memory.borrow((writing.PLANNED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
@@ -179,7 +181,7 @@ class Orders:
         headers = {} if visitor is None else self._page.visitors.headers(request, visitor)
         return Response(content=json.dumps(value).encode(), content_type=json_text.JSON, headers=headers)
 
-    async def _take_back(self, request: Request) -> Any:
+    async def _undo(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
         undo = await self._page.planned(request, given)

@@ -1,4 +1,4 @@
-"""The page of one server, or of files: who asks, and in which thread the answer is read."""
+"""The core of the web UI: shared state, authorisation, worker threads for reads, and error responses."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ T = TypeVar("T")
 
 _READERS_MAX: Final = 4
 _BODY_BYTES_MAX: Final = 2 << 20
-_PAST: Final = frozenset(f"/api/{name}" for name in ("reach", "versions", "txns", "changes", "gone", "plan"))
+_HISTORY_PATHS: Final = frozenset(f"/api/{name}" for name in ("reach", "versions", "txns", "changes", "gone", "plan"))
 _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
     (NoNodeError, 404),
     (NoAuthError, 403),
@@ -64,9 +64,9 @@ _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
 )
 
 
-_WORDS: Final[dict[type[RequestError], str]] = {
+_MESSAGES: Final[dict[type[RequestError], str]] = {
     NoNodeError: "there is no {}",
-    NodeExistsError: "{} is there already",
+    NodeExistsError: "{} already exists",
     NotEmptyError: "{} has children; delete them first",
     NoChildrenForEphemeralsError: "{} cannot be created: its parent is ephemeral, and ephemerals have no children",
     BadVersionError: "somebody has changed {} meanwhile",
@@ -83,11 +83,11 @@ AS_OWNER: Final = f"To act as the owner {HOW_TO_PROVE}."
 
 
 class Live(NamedTuple):
-    """What only a running server has.
+    """The parts of the web UI that exist only for a running server.
 
     Attributes:
-        replica: tells who watches what.
-        tells_history: clients see the past of what they may read, so strangers may do so here.
+        replica: provides the watches.
+        tells_history: clients may read the history of the znodes that they can read, so untrusted users may too.
     """
 
     view: ServerView
@@ -97,7 +97,7 @@ class Live(NamedTuple):
 
 
 class Page:
-    """The state that all routes share. `name` is shown on top: an address, or a path."""
+    """The state that all routes share. `name` is shown in the header, and is an address or a path."""
 
     def __init__(self, name: str, trees: Trees, visitors: Visitors, live: Live | None) -> None:
         self.name = name
@@ -109,52 +109,52 @@ class Page:
 
     @property
     def frame_bytes_max(self) -> int:
-        """The limit for one request to the server."""
+        """The size limit for one client request to the server."""
         return FRAME_BYTES_MAX if self.live is None else self.live.replica.frame_bytes_max
 
     @property
     def body_bytes_max(self) -> int:
-        """The limit for a request with a znode's data: what the client port takes has to fit in as base64."""
+        """The size limit for a body with znode data. Anything that the client port accepts must fit as base64."""
         return max(_BODY_BYTES_MAX, self.frame_bytes_max * 3 // 2)
 
-    # --- who --------------------------------------------------------------------------------------
+    # --- authorisation ----------------------------------------------------------------------------
 
     def rights(self, request: Request) -> Rights:
-        """What the caller may do at a running server."""
+        """Return the caller's rights on a running server."""
         assert self.live is not None, "files are for their owner alone"
         visitor = self.visitors.of(request)
         return Rights(self.live.view, request, () if visitor is None else visitor.identities)
 
     def reader(self, request: Request) -> PageReader:
-        """The caller as a reader. Files are shown whole, but only to their owner. Raises NoAuthError."""
+        """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
         if self.live is None:
             if not request.is_owners:
                 raise NoAuthError
             return PageReader(self.trees, HistoryAsker((SUPER,)), sees_people=True)
         rights = self.rights(request)
         is_trusted = rights.is_trusted
-        looks_back = request.path in _PAST or bool(request.query.get("at"))
-        if not rights.is_let_in or (looks_back and not is_trusted and not self.live.tells_history):
+        reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
+        if not rights.is_let_in or (reads_history and not is_trusted and not self.live.tells_history):
             raise NoAuthError
         return PageReader(self.trees, rights.asker, sees_people=is_trusted)
 
     def sees_past(self, request: Request) -> bool:
-        """Whether `reader` lets this caller look back."""
+        """Return whether the caller may read history."""
         try:
             return self.reader(request).sees_people or (self.live is not None and self.live.tells_history)
         except NoAuthError:
             return False
 
     def may_write(self, request: Request) -> bool:
-        """Whether the caller's writes are tried at all."""
+        """Return whether the caller may attempt writes. ACLs still apply to each one."""
         return self.live is not None and self.rights(request).may_write
 
     def demands_log_in(self, request: Request) -> bool:
-        """Whether the caller has to prove more before the server serves it."""
+        """Return whether the caller must log in before the server serves it."""
         return self.live is not None and not self.rights(request).is_let_in
 
     def demand_enough(self, request: Request, identities: Sequence[Identity]) -> None:
-        """Raises AuthFailedError where these identities are not enough for the server."""
+        """Raise AuthFailedError if these identities do not satisfy the server's authentication requirements."""
         if self.live is not None and not Rights(self.live.view, request, identities).is_let_in:
             schemes = " or ".join(sorted(self.live.replica.settings.demanded_schemes)) or "sasl or with a certificate"
             error = AuthFailedError(identities[0].scheme)
@@ -162,9 +162,11 @@ class Page:
             raise error
 
     async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, Visitor | None]:
-        """The caller's client, and its `Visitor` if the browser still needs the cookie. Raises NoAuthError, HttpError.
+        """Return the caller's client, and its `WebUser` if the cookie must still be set. Raises NoAuthError or
+        HttpError.
 
-        Callers that get no cookie share a session with their like, so that a script does not open one for each write.
+        Callers without a cookie share a session per address and identities, so that a script does not open one for each
+        write.
         """
         if self.live is None or not (rights := self.rights(request)).may_write:
             raise NoAuthError
@@ -177,7 +179,7 @@ class Page:
         return await self.live.sessions.client(visitor, (request.acl_address, request.port or 1)), new
 
     def at_work(self, client: Client) -> AbstractContextManager[None]:
-        """Held while a visitor's client does something long."""
+        """Keep a client's session open during a long operation."""
         assert self.live is not None, "there is a client"
         return self.live.sessions.at_work(client)
 
@@ -194,7 +196,7 @@ class Page:
             return work()
 
     async def planned(self, request: Request, given: Mapping[str, Any]) -> Undo:
-        """The undo that a question or an order names."""
+        """Plan the undo that the request's parameters describe."""
         reader, moment = self.reader(request), parameters.text(given, "at")
         undo = LiveUndo(self.trees, reader.asker, parameters.checked(parameters.text(given, "path", "/")))
         plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
@@ -202,7 +204,7 @@ class Page:
         return await self.read(lambda: plan(moment), is_past=True)
 
     async def pieces(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
-        """What an iterator has, each made in a thread, with as long a pause after it as it took."""
+        """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
         end = object()
         while True:
             begin_s = trio.current_time()
@@ -214,7 +216,7 @@ class Page:
 
 
 def answering(work: Callable[[Request], Awaitable[Any]]) -> Handler:
-    """A handler that answers with a value, or with an error that the page understands."""
+    """Wrap `work` in a handler that returns its result or its error as JSON."""
 
     async def handle(request: Request) -> Response:
         try:
@@ -229,19 +231,19 @@ def answering(work: Callable[[Request], Awaitable[Any]]) -> Handler:
 
 
 def failed(error: Exception) -> Response:
-    """An error in words and by name."""
+    """Return an error response with a message and the error's name."""
     status = next((status for kind, status in _STATUS if isinstance(error, kind)), 400)
     name = error.name if isinstance(error, RequestError) else type(error).__name__.removesuffix("Error")
-    text = "; ".join([_in_words(error), *getattr(error, "__notes__", ())])
+    text = "; ".join([_message_of(error), *getattr(error, "__notes__", ())])
     return json_text.response({"error": cut(text, MESSAGE_CHARACTERS_MAX), "kind": name}, status)
 
 
-def _in_words(error: Exception) -> str:
-    """What people understand without knowing ZooKeeper's codes."""
+def _message_of(error: Exception) -> str:
+    """Return a message that makes sense without knowing ZooKeeper's error codes."""
     if isinstance(error, IdentityLimitError):
         return f"the server did not accept this log-in: {error.reason}"
-    words = _WORDS.get(type(error)) if isinstance(error, RequestError) else None
+    words = _MESSAGES.get(type(error)) if isinstance(error, RequestError) else None
     path = getattr(error, "path", None)
-    if isinstance(error, NoAuthError) and path is None:  # it is about the caller, not about a znode
+    if isinstance(error, NoAuthError) and path is None:  # the error concerns the caller, not a znode
         return _NOT_ALLOWED
     return str(error) if words is None else words.format(cut(path or "the znode"))

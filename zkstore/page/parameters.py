@@ -1,7 +1,7 @@
-"""The parameters and the body of a request to the page or the storage API, parsed and checked.
+"""Parses and validates the parameters and bodies of requests to the web UI and the storage API.
 
-`given` is a request's query or its JSON body, so a field follows one rule in both. Every function raises ValueError,
-whose message names the field.
+`given` is a request's query or its JSON body, so the same rules apply to a field in both. Every function raises
+ValueError with a message that names the field.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from zkstore.page.live import Known
 from zkstore.page.values import PERMISSIONS
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
-_VALUE_BYTES: Final = 64  # Two letters of JSON become an object of this size.
+_VALUE_BYTES: Final = 64  # Two characters of JSON can become a Python object of this size.
 _FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
 
 # --- a whole request ------------------------------------------------------------------------------
 
 
 async def body(request: Request) -> dict[str, Any]:
-    """The JSON object that was sent."""
+    """Read the body as a JSON object."""
     sent = await request.read()
     memory.borrow(_VALUE_BYTES * sum(map(sent.count, b",[{")))
     try:
@@ -41,17 +41,17 @@ async def body(request: Request) -> dict[str, Any]:
 
 
 def path_of(request: Request) -> bytes:
-    """The path that is asked for; the root if none is."""
+    """Return the requested path, which defaults to the root."""
     return checked(request.query.get("path", "/"))
 
 
 def moment_of(request: Request) -> str:
-    """The moment that is asked for; "" for now."""
+    """Return the requested point in time, or "" for now."""
     return request.query.get("at", "")
 
 
 def demanded(request: Request, name: str) -> str:
-    """A parameter that has to be there."""
+    """Return a required query parameter."""
     found = request.query.get(name)
     if not found:
         raise ValueError(f"{name}=... is missing")
@@ -59,7 +59,7 @@ def demanded(request: Request, name: str) -> str:
 
 
 def number(request: Request, name: str, default: int) -> int:
-    """A count; an empty parameter is none."""
+    """Return a non-negative integer parameter, or `default` if it is missing or empty."""
     return whole(request.query, name) if request.query.get(name) else default
 
 
@@ -67,7 +67,7 @@ def number(request: Request, name: str, default: int) -> int:
 
 
 def text(given: Mapping[str, Any], name: str, default: str = "") -> str:
-    """Text, or a number as text. The message does not repeat the value, which may be a password."""
+    """Return a string or number field as text. Errors do not quote the value, which may be a password."""
     value = given.get(name)
     if isinstance(value, list | dict):
         raise ValueError(f"{name} has to be text in quotes")
@@ -80,12 +80,12 @@ def text(given: Mapping[str, Any], name: str, default: str = "") -> str:
 def whole(
     given: Mapping[str, Any], name: str, least: int = 0, most: int = INT32_MAX, *, default: int | None = None
 ) -> int:
-    """A whole number within these bounds, also as text. Without a `default` it has to be there."""
+    """Return an integer field within these bounds. It may be given as text, and is required without a `default`."""
     return whole_of(given.get(name, default), name, least, most)
 
 
 def flag(given: Mapping[str, Any], name: str) -> bool:
-    """False where it is not there."""
+    """Return a boolean field, which defaults to False."""
     found = _FLAGS.get(text(given, name).lower())
     if found is None:
         raise ValueError(f"{name} is {quoted(given[name])}; it has to be true or false")
@@ -93,7 +93,7 @@ def flag(given: Mapping[str, Any], name: str) -> bool:
 
 
 def choice(given: Mapping[str, Any], name: str, words: Collection[str], default: str = "") -> str:
-    """One of `words`."""
+    """Return a field that must be one of `words`."""
     found = text(given, name, default)
     if found not in words:
         *most, last = words
@@ -105,7 +105,7 @@ def choice(given: Mapping[str, Any], name: str, words: Collection[str], default:
 
 
 def checked(written: str) -> bytes:
-    """A valid path, as bytes."""
+    """Validate a path, and return it as bytes."""
     path = written.encode("utf-8", "surrogatepass")
     if flaw := paths.flaw(path):
         raise ValueError(f"{quoted(written)} is not a valid path: {flaw}")
@@ -113,17 +113,17 @@ def checked(written: str) -> bytes:
 
 
 def text_path(given: Mapping[str, Any], name: str = "path") -> str:
-    """A valid path, as text."""
+    """Return a validated path field as text."""
     return checked(text(given, name)).decode()
 
 
 def version_of(given: Mapping[str, Any], default: int | None = None) -> int:
-    """The version that a write demands; -1 is any."""
+    """Return the version that a write expects. -1 matches any version."""
     return whole(given, "version", INT32_MIN, default=default)
 
 
 def czxid_of(given: Mapping[str, Any]) -> int | None:
-    """The czxid of the znode that the caller has seen, if it names one."""
+    """Return the czxid that the caller last saw, if it gave one."""
     value = given.get("czxid")
     try:
         return None if value is None else long_of(value)
@@ -132,7 +132,7 @@ def czxid_of(given: Mapping[str, Any]) -> int | None:
 
 
 def data_of(given: Mapping[str, Any]) -> bytes | None:
-    """A znode's data, which comes as base64; null stays null."""
+    """Decode a znode's data from base64. Null becomes None."""
     if given.get("data") is None:
         return None
     written = text(given, "data")
@@ -143,7 +143,7 @@ def data_of(given: Mapping[str, Any]) -> bytes | None:
 
 
 def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
-    """An ACL as `values.acl_value` writes it. The server judges schemes and ids."""
+    """Parse an ACL in the format of `values.acl_value`. The server validates the schemes and ids."""
     entries, bits = given.get("acl"), dict(PERMISSIONS)
     fault = f"an ACL is a list of entries, each with scheme, id and may; may is a list of {', '.join(bits)}"
     if not isinstance(entries, list):
@@ -159,7 +159,7 @@ def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
 
 
 def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, Known]:
-    """The znodes that a page shows, each with its `values.mark`."""
+    """Return the znodes that a tab shows, each with its `values.mark`."""
     shown = given.get("znodes")
     if not isinstance(shown, dict) or not all(map(_is_mark, shown.values())):
         raise ValueError("znodes has to be an object that gives each path null or [czxid, mzxid, pzxid, acl_version]")

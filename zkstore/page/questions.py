@@ -1,4 +1,4 @@
-"""What the browser asks for, each by GET: `routes` lists the questions, and the methods below answer them."""
+"""The web UI's GET endpoints. `routes` lists them."""
 
 from __future__ import annotations
 
@@ -36,20 +36,20 @@ from zkstore.page.page import AS_OWNER, Page, answering
 _ROWS: Final = 200
 _TXNS: Final = 50
 _EXPORTED_MAX: Final = 50_000
-_ROW_BYTES: Final = 150  # Its path and record are the tree's own.
+_ROW_BYTES: Final = 150  # memory per exported row; its path and record are shared with the tree
 _STREAMS_MAX: Final = 1000
 
 
 class Questions:
-    """The questions to one `Page`."""
+    """The GET handlers of one `WebApp`."""
 
     def __init__(self, page: Page) -> None:
         self._page = page
         self._heartbeat = -1, ""
 
     def routes(self) -> list[Route]:
-        """A GET route for each question."""
-        questions = {
+        """Return a route for each endpoint."""
+        handlers = {
             "about": self._about,
             "znode": self._znode,
             "data": self._data,
@@ -67,21 +67,21 @@ class Questions:
             "export": self._export,
         }
         if self._page.live is not None:
-            questions |= {"server": self._server, "sessions": self._sessions, "live": self._live}
+            handlers |= {"server": self._server, "sessions": self._sessions, "live": self._live}
         return [
-            Route("GET", f"/api/{name}", answering(work), is_stream=name == "live") for name, work in questions.items()
+            Route("GET", f"/api/{name}", answering(work), is_stream=name == "live") for name, work in handlers.items()
         ]
 
     async def first_answers(self, request: Request) -> dict[str, bytes]:
-        """What the page asks for first, where it begins at the root, with the answers that are good."""
+        """Return the successful responses that the browser needs first for the root view, keyed by URL."""
         root = {"path": "/"}
-        questions: tuple[tuple[str, Callable[[Request], Awaitable[Any]], dict[str, str]], ...] = (
+        handlers: tuple[tuple[str, Callable[[Request], Awaitable[Any]], dict[str, str]], ...] = (
             ("about", self._about, {}),
             ("children", self._children, {**root, "count": str(_ROWS), "first": "0"}),
             ("znode", self._znode, root),
         )
         found = {}
-        for name, work, query in questions:
+        for name, work, query in handlers:
             response = await answering(work)(replace(request, query=query))
             if response.status == HTTPStatus.OK and isinstance(response.content, bytes):
                 found[f"/api/{name}?{urlencode(query)}".rstrip("?")] = response.content.rstrip()
@@ -137,7 +137,7 @@ class Questions:
         if not wanted:
             raise ValueError("the text to search for is missing; add text=...")
         found = reading.search(reader, wanted, path, at, in_values=in_values)
-        # What is wrong with the question shows now: once an answer has begun, it can only break off.
+        # Compute the first item now, to report an invalid request. Once streaming has begun, an error can only abort.
         first = await self._page.read(lambda: list(islice(found, 1)), is_past=bool(at))
 
         async def send_all(send: Send) -> None:
@@ -146,7 +146,8 @@ class Questions:
                 looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
             async for piece in self._page.pieces(found, is_past=bool(at)):
-                if piece["looked_at"] > looked_at:  # or the number of lines would count the closed znodes
+                # otherwise the number of lines would reveal how many znodes are hidden
+                if piece["looked_at"] > looked_at:
                     looked_at = piece["looked_at"]
                     await send(json.dumps(piece).encode() + b"\n")
 
@@ -215,21 +216,21 @@ class Questions:
 
     async def _server(self, request: Request) -> Any:
         assert self._page.live is not None
-        self._demand_insight(request)
+        self._require_trusted(request)
         return server_facts.server(self._page.live.view, self._page.live.replica)
 
     async def _sessions(self, request: Request) -> Any:
         assert self._page.live is not None
-        self._demand_insight(request)
+        self._require_trusted(request)
         sees = self._page.rights(request).path_filter()
         return server_facts.sessions(self._page.live.view, self._page.live.replica, sees)
 
-    def _demand_insight(self, request: Request) -> None:
+    def _require_trusted(self, request: Request) -> None:
         if not self._page.reader(request).sees_people:
             raise HttpError(403, f"To see sessions and servers, log in as a user that the ACL of / names. {AS_OWNER}")
 
     def _facts(self) -> str:
-        """The heartbeat of this second, the same for all pages."""
+        """Return the server's status as JSON. It is computed once per second for all tabs."""
         assert self._page.live is not None
         second = int(trio.current_time())
         if self._heartbeat[0] != second:
@@ -257,7 +258,7 @@ class Questions:
 
 
 def _attachment(name: str, rest: str) -> str:
-    """A Content-Disposition with this file name, and a similar one in ASCII for browsers that need it."""
+    """Return a Content-Disposition header for this file name, with an ASCII fallback."""
     plain = "".join(letter if letter.isascii() and (letter.isalnum() or letter in "-_.") else "_" for letter in name)
     real = "" if plain == name else f"; filename*=UTF-8''{quote(name, safe='')}{rest}"
     return f'attachment; filename="{plain}{rest}"{real}'

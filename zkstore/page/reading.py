@@ -1,4 +1,4 @@
-"""Znodes as JSON, now or at a past moment: one znode, some of its children, a subtree, or the results of a search."""
+"""Znodes as JSON, now or at a past point in time: one znode, its children, a subtree, or search results."""
 
 from __future__ import annotations
 
@@ -20,28 +20,30 @@ from zkstore.server import memory
 ROWS_MAX: Final = 1000
 FOUND_MAX: Final = 500
 _LONG_BYTES: Final = 16 << 10
-_ROWS_A_LOOK: Final = 256
-_AROUND: Final = 60
+_MEMORY_CHECK_INTERVAL: Final = 256
+_EXCERPT_CONTEXT: Final = 60
 
 
 class PageReader(NamedTuple):
-    """A visitor and the trees that it reads. With `sees_people`, it also sees who changed what, and from where."""
+    """One user's view of the current and past trees. With `sees_sessions`, it includes who made a change, and from
+    where.
+    """
 
     trees: Trees
     asker: HistoryAsker
     sees_people: bool = False
 
     def record(self, tree: TreeAt, path: bytes) -> bytes:
-        """A znode's record. Raises NoNodeError, and NoAuthError where it is closed."""
+        """Return a znode's record. Raises NoNodeError, or NoAuthError if the user may not read it."""
         return self.asker.record(tree, path, self.trees.today)
 
     def acl(self, tree: TreeAt, path: bytes, record: bytes) -> tuple[acls.Acl, ...]:
-        """The ACL in a `record`, as far as the reader may see its digests."""
+        """Return the ACL in `record`, with digests redacted unless the user may see them."""
         return self.asker.acl(record, record if tree.is_now else self.trees.today(path))
 
 
 def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
-    """All there is to know of one znode."""
+    """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
     tree = reader.trees.quick(moment)
     record = reader.record(tree, path)
     return {
@@ -56,7 +58,7 @@ def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
 
 
 def _rights(reader: PageReader, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
-    """What the reader may do with it by the ACLs; to delete a znode is its parent's to allow."""
+    """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
     found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.may(bit, acl)]
     parent = None if path in PROTECTED else tree.get(parent_of(path))
     if parent is not None and reader.asker.may(acls.DELETE, records_.acl_of(parent)):
@@ -65,12 +67,12 @@ def _rights(reader: PageReader, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, 
 
 
 def data(reader: PageReader, path: bytes, moment: str) -> bytes:
-    """A znode's data, however long."""
+    """Return a znode's complete data."""
     return records_.data_of(reader.record(reader.trees.quick(moment), path)) or b""
 
 
 class Which(NamedTuple):
-    """`most` of the children whose names contain `name`: from number `first` on, or around the child `around`."""
+    """Selects up to `most` children whose names contain `name`, starting at index `first` or centred on `around`."""
 
     name: str = ""
     first: int = 0
@@ -79,10 +81,10 @@ class Which(NamedTuple):
 
 
 def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict[str, Any]:
-    """Some children. `index` is that of the one that they are `around`, -1 if it is not there."""
+    """Return a range of children. `index` in the result is the position of `around`, or -1 if it does not exist."""
     wanted, first, most, around = which
     tree = reader.trees.quick(moment)
-    names = tree.names(path)  # before the record, so that a tree of the past finds both in one go
+    names = tree.names(path)  # before the record, so that a past tree finds both in one scan
     record = reader.record(tree, path)
     if not tree.is_now and not reader.asker.is_super:
         today = reader.trees.today
@@ -104,7 +106,7 @@ def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict
         except NoAuthError:
             rows.append({"name": values.text(name), "kind": "closed", "size": -1, "num_children": 0})
         except NoNodeError:
-            continue  # gone this moment
+            continue  # deleted just now
     return {
         "zxid": zxids.text(tree.zxid),
         "mark": values.mark(record),
@@ -117,8 +119,10 @@ def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict
 
 
 class Subtree(NamedTuple):
-    """A znode and all below it, as (path, record); `is_whole` unless some of them are closed to the reader. `zxid` is
-    that of the last txn in it."""
+    """A subtree as (path, record) pairs.
+
+    `is_whole` is False if some znodes are hidden from the reader. `zxid` is that of the last txn included.
+    """
 
     znodes: list[tuple[bytes, bytes]]
     is_whole: bool
@@ -126,7 +130,7 @@ class Subtree(NamedTuple):
 
 
 def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Subtree:
-    """What the reader sees of a subtree. Raises StorageError where it is more than `count_max`."""
+    """Return the visible part of a subtree. Raises StorageError if it has more than `count_max` znodes."""
     tree = reader.trees.at(moment)
     reader.record(tree, path)
     found: list[tuple[bytes, bytes]] = []
@@ -135,12 +139,13 @@ def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Sub
     demand_room = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
     for rows in tree.slices(path):
         for each, stored in rows:
-            if len(stored) > _LONG_BYTES or not len(found) % _ROWS_A_LOOK:
+            if len(stored) > _LONG_BYTES or not len(found) % _MEMORY_CHECK_INTERVAL:
                 demand_room()
             try:
                 record = reader.record(tree, each)
             except NoNodeError:
-                is_whole = is_whole and tree.is_now  # today it has just gone; in the past it is hidden
+                # in the current tree it was just deleted; in a past tree it is hidden
+                is_whole = is_whole and tree.is_now
                 continue
             except NoAuthError:
                 is_whole = False
@@ -166,10 +171,10 @@ def _redacted(reader: PageReader, tree: TreeAt, path: bytes, record: bytes) -> b
 
 
 def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:
-    """The matches and the progress after each slice of the tree; at most `FOUND_MAX` in all.
+    """Search a subtree, and yield the matches and the progress after each slice, up to `FOUND_MAX` matches.
 
-    With a slash in it, `wanted` is looked for in whole paths. Only znodes that the reader would find by listing are
-    looked at, and counted. Raises NoNodeError and NoAuthError for `below`.
+    If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
+    are searched and counted. Raises NoNodeError or NoAuthError for `below`.
     """
     tree, asker = reader.trees.at(moment), reader.asker
     reader.record(tree, below)
@@ -200,8 +205,10 @@ def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_val
 def _found(
     reader: PageReader, tree: TreeAt, path: bytes, wanted: str, matches: Callable[[bytes], bool], *, is_named: bool
 ) -> dict[str, Any] | None:
-    """A znode that matches, with the part of its data that does; None if only what stands beside the data matches, or
-    data that the reader may not see."""
+    """Return a search result, with an excerpt if the data matches.
+
+    Return None if the match was only in the record's metadata, or in data that the reader may not see.
+    """
     value = {"path": values.text(path), "part": ""}
     try:
         record = reader.record(tree, path)
@@ -212,11 +219,11 @@ def _found(
         return value if is_named else None
     text = data.decode("utf-8", "replace")
     at = max(0, text.lower().find(wanted.lower()))
-    return value | {"part": text[max(0, at - _AROUND) : at + len(wanted) + _AROUND]}
+    return value | {"part": text[max(0, at - _EXCERPT_CONTEXT) : at + len(wanted) + _EXCERPT_CONTEXT]}
 
 
 def matcher(wanted: str) -> Callable[[bytes], bool]:
-    """A test whether `wanted` occurs in a name or in data, ignoring case. ASCII is compared as bytes, for speed."""
+    """Return a case-insensitive substring test for `wanted`. ASCII is compared as bytes, for speed."""
     lowered = wanted.lower()
     if lowered.isascii():
         needle = lowered.encode()

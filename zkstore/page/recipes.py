@@ -1,4 +1,4 @@
-"""Locks, elections and services as JSON: the one at a znode, or all below it, now or at a past moment."""
+"""Locks, elections and services as JSON, at one znode or in a subtree, now or at a past point in time."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ ROWS_MAX: Final = 1000
 _ROWS_IN_LIST: Final = 5
 _CHILDREN_MAX: Final = 100_000
 _FOUND_MAX: Final = 200
-_LOOKED_AT_MAX: Final = 200_000
+_SCANNED_MAX: Final = 200_000
 _SEGMENTS_FOR_ORIGINS: Final = 500
 
 
-class _Seen:
-    """A `shapes.VisibleZnodes` with what one reader may see of one tree.
+class _ReaderView:
+    """Implements `shapes.VisibleZnodes` for one reader and one tree.
 
     Attributes:
-        has_gaps: a znode had children that the reader may not know of, because they have gone since.
+        has_gaps: some children are hidden from the reader, because they have been deleted since.
     """
 
     def __init__(self, reader: PageReader, tree: TreeAt) -> None:
@@ -75,14 +75,14 @@ class _Seen:
 
 
 def at_znode(reader: PageReader, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
-    """What a znode is used for, with its first `rows` participants. `addresses` are those of connected sessions."""
+    """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
     tree = reader.trees.quick(moment)
     reader.record(tree, path)
-    return {"zxid": zxids.text(tree.zxid), "use": _look(reader, tree, path, min(rows, ROWS_MAX), addresses)}
+    return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
 
 
 def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, str]) -> Iterator[dict[str, Any]]:
-    """Search a subtree a slice at a time. Each item is the whole answer so far."""
+    """Search a subtree for recipes, one slice at a time. Each item is the complete result so far."""
     tree = reader.trees.at(moment)
     reader.record(tree, top)
     uses: dict[str, dict[str, Any]] = {}
@@ -90,7 +90,7 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
     open_parents: dict[bytes, bool] = {}
     looked_at, is_cut = 0, False
     for rows in tree.slices(top):
-        is_cut = looked_at >= _LOOKED_AT_MAX
+        is_cut = looked_at >= _SCANNED_MAX
         for path, record in () if is_cut else rows:
             parent = parent_of(path) if path != ROOT else ROOT
             if path == top or parent in tried or not shapes.may_take_part(values.text(path), record):
@@ -98,7 +98,7 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
             tried.add(parent)
             if not reader.asker.finds(tree, parent, reader.trees.today, open_parents, top):
                 continue
-            if use := _look(reader, tree, parent, _ROWS_IN_LIST, addresses):
+            if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
                 if is_cut := len(uses) == _FOUND_MAX:
                     break
                 uses[use["path"]] = use
@@ -108,18 +108,18 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
             return
 
 
-def _look(
+def _recipe_at(
     reader: PageReader, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
 ) -> dict[str, Any] | None:
-    seen = _Seen(reader, tree)
+    seen = _ReaderView(reader, tree)
     use = shapes.look_at(values.text(path), seen)
     if use is None:
         return None
     shown = use.participants[:rows]
     if reader.sees_people and not tree.is_now:
-        addresses = _addresses_then(reader, shown)
+        addresses = _past_addresses(reader, shown)
     is_service = use.participants[0].instance is not None
-    knows_states = is_service or not seen.has_gaps  # One that has gone since may have been ahead of them all.
+    knows_states = is_service or not seen.has_gaps  # A hidden participant may have been first in the queue.
     return {
         "path": use.path,
         "recipe": use.recipe,
@@ -131,8 +131,8 @@ def _look(
     }
 
 
-def _addresses_then(reader: PageReader, shown: Sequence[Participant]) -> dict[int, str]:
-    """Where the sessions were when they joined, as far as the log shortly before the first and the last one tells."""
+def _past_addresses(reader: PageReader, shown: Sequence[Participant]) -> dict[int, str]:
+    """Return the sessions' addresses when they joined, as found in the log shortly before the first and last join."""
     joined = {each.stat.ephemeral_owner: each.stat.czxid for each in shown if each.stat and each.stat.ephemeral_owner}
     if not joined:
         return {}

@@ -1,4 +1,4 @@
-"""The server and its sessions, for the page."""
+"""The status of the server, its ensemble and its sessions, as JSON for the web UI."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PATHS_MAX: Final = 50
 
 
 def heartbeat(view: ServerView, replica: Replica) -> dict[str, Any]:
-    """What changes by the second; the page draws its graphs of this. Writes and the time they took are sums."""
+    """Return the stats that the web UI graphs every second. The write count and write time are cumulative."""
     if not view.is_serving():
         return {"mode": "read-only" if view.is_read_only() else "not serving"}
     overview = view.overview()
@@ -38,7 +38,7 @@ def heartbeat(view: ServerView, replica: Replica) -> dict[str, Any]:
 
 
 def server(view: ServerView, replica: Replica) -> dict[str, Any]:
-    """This server in full, and what it knows of the other members."""
+    """Return this server's full status, and what it knows about the other members."""
     found = heartbeat(view, replica)
     if not view.is_serving():
         return {**found, "members": [], "figures": {}}
@@ -56,7 +56,7 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
 
 
 def _members(ensemble: EnsembleFigures, *, is_apaches: bool = False) -> list[dict[str, Any]]:
-    """The members as JSON. Of Apache's servers, only the addresses that a learner dials are known."""
+    """Return the members as JSON. For Apache's servers, only the quorum addresses are known."""
     learners = {learner.server_id: learner for learner in ensemble.learners}
     leads = ensemble.server_id == ensemble.leader_id
     found = []
@@ -83,21 +83,21 @@ def _quorum_addresses(member: Member) -> str:
 
 
 def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
-    """How many sessions at this server watch a znode, and one of them; None where nobody does."""
+    """Return how many sessions on this server watch a znode, and one of them. Return None if there are none."""
     watchers = replica.watches.watchers(path)
     return {"count": len(watchers), "first": hex_text(watchers[0].session_id)} if watchers else None
 
 
 def addresses(view: ServerView) -> dict[int, str]:
-    """Where the sessions at this server are connected from."""
+    """Return the client address of each session on this server."""
     connections = view.connections() if view.is_serving() else ()
     return {each.session.session_id: f"{each.host}:{each.port}" for each in connections if each.session is not None}
 
 
 def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, Any]:
-    """The sessions that live: where they are connected, who they are, what they own and what they watch.
+    """Return the live sessions, with their addresses, identities, ephemeral znodes and watches.
 
-    Only the paths that the caller `sees` are named and counted.
+    Only the paths that pass the filter `sees` are listed and counted.
     """
     if not view.is_serving():
         return {"sessions": [], "total": 0}

@@ -1,4 +1,4 @@
-"""Znodes for programs that speak HTTP: the paths, methods and answers of ClickHouse Keeper's storage API.
+"""A REST API for znodes, compatible with ClickHouse Keeper's storage API.
 
     GET /api/v1/storage/app                the data
     GET /api/v1/storage/app?children=true  the children's names, and the Stat
@@ -22,13 +22,13 @@ _ANY: Final = -1
 
 
 class StorageApi:
-    """Serves the API from the `Page` of a running server."""
+    """Serves the API from the `WebApp` of a running server."""
 
     def __init__(self, page: Page) -> None:
         self._page = page
 
     def routes(self) -> list[Route]:
-        """A route for each HTTP method."""
+        """Return a route for each HTTP method."""
         return [
             Route("GET", _PATH, answering(self._get)),
             Route("POST", _PATH, answering(self._create), self._page.body_bytes_max, True),
@@ -68,7 +68,7 @@ class StorageApi:
 
 
 def _stat_value(stat: dict[str, int]) -> dict[str, int]:
-    """A Stat with the field names of ZooKeeper's own records."""
+    """Rename a Stat's fields to the names in ZooKeeper's own records."""
     names = {
         "ctime_ms": "ctime",
         "mtime_ms": "mtime",

@@ -1,4 +1,4 @@
-"""An undo on the page: you review its writes first, and then exactly those are made. `past.undo` plans them."""
+"""Undo in the web UI: the user reviews the writes, and then exactly those are applied. `past.undo` plans them."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from zkstore.past.undo import Undo
 
 _SHOWN_MAX: Final = 200
 _PREVIEW_BYTES: Final = 2000
-_LEAD_BYTES: Final = 200  # shown at most of what is the same before it
+_LEAD_BYTES: Final = 200  # the most unchanged context to show before a change
 _ADVICE: Final = "Open the undo again to review it"
 
 
 def mark(undo: Undo) -> str:
-    """A fingerprint of the writes and of the znodes' versions, by which an order names the plan that was shown."""
+    """Return a fingerprint of the writes and the znodes' versions, which identifies the plan that the user reviewed."""
     versions = [(path, now and records_.stat_of(now)[:7]) for path, now, _ in undo.plan.written]
     return hashlib.sha256(repr((versions, undo.plan.steps)).encode()).hexdigest()[:32]
 
 
 def value(undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> dict[str, Any]:
-    """The plan as JSON, with its first steps."""
+    """Return the plan as JSON, including its first steps."""
     steps = undo.plan.steps
     counts = {verb.value: sum(step.verb is verb for step in steps) for verb in StepVerb}
     return {
@@ -43,7 +43,7 @@ def value(undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> dict[str, Any]
 
 
 def _step_value(step: SubtreeWrite) -> dict[str, Any]:
-    """A write; of long data the part that it changes, which begins after `skipped` bytes."""
+    """Return one write as JSON. For large data, show only the changed part, which starts after `skipped` bytes."""
     skipped = 0
     if step.verb is StepVerb.SET and max(len(step.data or b""), len(step.was or b"")) > _PREVIEW_BYTES:
         skipped = _begin_of_change(step.was or b"", step.data or b"")
@@ -58,7 +58,7 @@ def _step_value(step: SubtreeWrite) -> dict[str, Any]:
 
 
 def _begin_of_change(before: bytes, after: bytes) -> int:
-    """Where two values begin to differ, or a little before that: at the beginning of the line, or of a letter."""
+    """Return an offset shortly before the first difference, at the start of a line or of a UTF-8 character."""
     lengths = range(min(len(before), len(after)) + 1)
     common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
     line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1
@@ -69,7 +69,7 @@ def _begin_of_change(before: bytes, after: bytes) -> int:
 
 
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> list[str]:
-    """As `executor.carry_out`. Raises ChangedSinceError, and does nothing, where a znode that was shown has changed."""
+    """Apply the plan. Raises ChangedSinceError, without writing, if a znode that was shown has changed."""
     executor.demand_room(undo.plan, bytes_max)
-    await executor.compared(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)  # the writes compare all versions
+    await executor.compared(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)  # the writes themselves check all versions
     return await executor.carry_out(client, undo.plan, bytes_max=bytes_max)

@@ -1,4 +1,4 @@
-"""Znodes as JSON that a browser reads without loss: numbers of 64 bits go as text, data as base64."""
+"""Encodes znodes as JSON that a browser reads without loss: 64-bit numbers become strings, and data becomes base64."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from zkstore.model.stat import Stat
 
 PERMISSIONS: Final = (("create", 4), ("delete", 8), ("read", 1), ("write", 2), ("admin", 16))
 DATA_BYTES_MAX: Final = 256 << 10
-"""More data than that is fetched by itself, on demand."""
+"""Larger data is truncated, and the browser fetches the whole value on demand."""
 
 
 def text(path: bytes) -> str:
-    """A path or name; what is no UTF-8 is shown as such."""
+    """Decode a path or name, replacing invalid UTF-8."""
     return path.decode("utf-8", "replace")
 
 
 def stat_value(stat: Stat) -> dict[str, Any]:
-    """A Stat, with its zxids as text."""
+    """Return a Stat as JSON, with its zxids as strings."""
     return {
         "czxid": zxids.text(stat.czxid),
         "mzxid": zxids.text(stat.mzxid),
@@ -40,7 +40,7 @@ def stat_value(stat: Stat) -> dict[str, Any]:
 
 
 def mark(record: bytes | None) -> list[Any] | None:
-    """What a page knows of a znode, by which it tells later whether that has changed; None of one that is not there."""
+    """Return the Stat fields by which a tab detects that a znode has changed, or None if the znode does not exist."""
     if record is None:
         return None
     stat = records_.stat_of(record)
@@ -48,7 +48,7 @@ def mark(record: bytes | None) -> list[Any] | None:
 
 
 def kind_value(record: bytes) -> dict[str, Any]:
-    """What kind of znode it is, and what goes with that."""
+    """Return the znode's kind, with its TTL or owning session if it has one."""
     stat, extras = records_.stat_of(record), records_.extras_of(record)
     owner = stat.ephemeral_owner if extras is None else extras.owner
     if owner == records_.CONTAINER_OWNER:
@@ -62,7 +62,7 @@ def kind_value(record: bytes) -> dict[str, Any]:
 
 
 def data_value(data: bytes | None, bytes_max: int = DATA_BYTES_MAX, begin: int = 0) -> dict[str, Any]:
-    """Data, or a part of it where it is long; `size` is that of the whole, -1 for null."""
+    """Return data as JSON, truncated if it is large. `size` is the full size, or -1 for null."""
     if data is None:
         return {"size": -1, "data": "", "is_whole": True}
     part = _beginning(data[begin:], bytes_max)
@@ -70,7 +70,7 @@ def data_value(data: bytes | None, bytes_max: int = DATA_BYTES_MAX, begin: int =
 
 
 def _beginning(data: bytes, bytes_max: int) -> bytes:
-    """At most so much, and never half a letter of UTF-8: with that a text would be taken for binary data."""
+    """Truncate data at a UTF-8 character boundary. A partial character would make text look like binary data."""
     end = bytes_max
     while bytes_max - end < 3 and end < len(data) and data[end] & 0xC0 == 0x80:
         end -= 1
@@ -78,7 +78,7 @@ def _beginning(data: bytes, bytes_max: int) -> bytes:
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, Any]]:
-    """An ACL, in its order."""
+    """Return an ACL as JSON, keeping its order."""
     return [
         {"scheme": entry.scheme, "id": entry.id, "may": [name for name, bit in PERMISSIONS if entry.perms & bit]}
         for entry in acl
@@ -86,13 +86,13 @@ def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, Any]]:
 
 
 def identity_text(identity: Identity) -> str:
-    """Scheme and name, without what a password has left."""
+    """Return an identity's scheme and user name, without the password hash."""
     name = acls.user_name(identity)
     return f"{identity.scheme}:{name}" if name else identity.scheme
 
 
 def origin_value(origin: Origin | None) -> dict[str, Any] | None:
-    """The address and the user names behind a write."""
+    """Return the address and user names of the client that made a write."""
     if origin is None:
         return None
     return {
@@ -102,7 +102,7 @@ def origin_value(origin: Origin | None) -> dict[str, Any] | None:
 
 
 def row_value(name: bytes, record: bytes) -> dict[str, Any]:
-    """One line of a list of znodes."""
+    """Return one row of a znode listing."""
     stat = records_.stat_of(record)
     kind = kind_value(record)["kind"]
     size = int.from_bytes(record[:4], signed=True)

@@ -1,7 +1,7 @@
-"""The page's visitors: identities as ZooKeeper has them, kept behind a cookie.
+"""The web UI's users, whose ZooKeeper identities are tracked with a cookie.
 
-Without a log-in, a visitor is only an address. Names and passwords are those of the client port. The server's owner
-(`net.locality`) can read its files anyway, and so is super unless logged in as another user.
+Until a user logs in, its only identity is its address. User names and passwords are the same as on the client port. The
+server's owner (`net.locality`) can read the data files anyway, and so is super unless logged in as another user.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.clients import identification
 from zkstore.replica.settings import ReplicaSettings
 
-_STAYS_S: Final = 12 * 3600.0
+_IDLE_TIMEOUT_S: Final = 12 * 3600.0
 _VISITORS_MAX: Final = 1000
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class Visitor:
-    """A browser with a cookie, or all callers without one that have the same identities.
+    """One browser with a cookie, or all callers without a cookie that have the same address and identities.
 
     Attributes:
-        identities: what was proved, beside the address.
-        streams: how many of its pages listen now.
-        has_left: it has logged out, so its pages hear no more.
+        identities: the authenticated identities, besides the address.
+        streams: how many of the user's tabs are receiving live updates.
+        has_left: the user has logged out, so the live updates stop.
     """
 
     token: str
@@ -46,7 +46,7 @@ class Visitor:
 
 
 class LogIn(NamedTuple):
-    """The credentials of a log-in. The scheme `owner` has no name and no password."""
+    """The credentials of a login. The scheme `owner` needs no name or password."""
 
     scheme: str
     user: str = ""
@@ -54,7 +54,7 @@ class LogIn(NamedTuple):
 
 
 class Visitors:
-    """One server's visitors. Its `cookie` has a name of its own: browsers send a host's cookies to all its ports."""
+    """One server's users. `cookie` is unique to the server, as browsers send a host's cookies to all its ports."""
 
     def __init__(self, cookie: str, settings: ReplicaSettings | None) -> None:
         self.cookie = cookie
@@ -64,10 +64,10 @@ class Visitors:
         self._owner = Visitor("", (SUPER,))
 
     def of(self, request: Request) -> Visitor | None:
-        """The visitor that sends a request; None for a caller that is new and not the owner."""
+        """Return the user that sent a request, or None for a new caller that is not the owner."""
         now_s = trio.current_time()
         visitor = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
-        if visitor is not None and now_s - visitor.seen_s > _STAYS_S:
+        if visitor is not None and now_s - visitor.seen_s > _IDLE_TIMEOUT_S:
             self.leave(visitor)
             visitor = None
         if request.is_owners and (visitor is None or not visitor.identities):
@@ -77,7 +77,7 @@ class Visitors:
         return visitor
 
     def welcome(self) -> Visitor:
-        """Make a new visitor; beyond the limit, the one seen longest ago has to leave."""
+        """Create a user. If there are too many, evict the least recently seen one."""
         visitor = Visitor(secrets.token_urlsafe(24), seen_s=trio.current_time())
         self._known[visitor.token] = visitor
         while len(self._known) > _VISITORS_MAX:
@@ -85,24 +85,26 @@ class Visitors:
         return visitor
 
     def shared(self, address: str, identities: tuple[Identity, ...]) -> Visitor:
-        """The visitor for all callers at an address with these identities. It is kept as long as it has a session."""
+        """Return the user shared by all callers with this address and these identities. It lives as long as its
+        session.
+        """
         visitor = self._shared.setdefault((address, identities), Visitor("", identities))
         visitor.seen_s = trio.current_time()
         return visitor
 
     def leave(self, visitor: Visitor) -> None:
-        """End a visit: the visitor has logged out, or was not here for long."""
+        """Remove a user that has logged out or expired."""
         visitor.has_left = True
         self._known.pop(visitor.token, None)
         if visitor is self._owner:
             self._owner = Visitor("", (SUPER,))
 
     def headers(self, request: Request, visitor: Visitor) -> Mapping[str, str]:
-        """The headers that set the visitor's cookie."""
+        """Return the headers that set the user's cookie."""
         return request.set_cookie(self.cookie, visitor.token)
 
     def prove(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
-        """The identities that a log-in proves. Raises AuthFailedError."""
+        """Verify a login, and return its identities. Raises AuthFailedError."""
         settings = self._settings
         if settings is None:
             raise AuthFailedError
@@ -120,7 +122,9 @@ class Visitors:
         return identification.prove(settings, "digest", credential, acls.ip_identity(request.acl_address))
 
     def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
-        """An ACL with user:hash in place of user:password, which would let nobody in and tell the password."""
+        """Replace user:password with user:hash in an ACL. The former would match no user, and would expose the
+        password.
+        """
         assert self._settings is not None
         algorithm = self._settings.digest_algorithm
         return tuple(
@@ -132,7 +136,7 @@ class Visitors:
 
 
 def _has_password(user: str, algorithm: str) -> bool:
-    """Whether what follows the name cannot be a hash."""
+    """Return whether the text after the user name is a password, which is anything that cannot be a hash."""
     _, colon, secret = user.partition(":")
     try:
         return bool(colon) and len(base64.b64decode(secret, validate=True)) != hashlib.new(algorithm).digest_size

@@ -1,10 +1,10 @@
-"""The browser's half of the page: markup with the first rows of the tree and all that the first view shows; then the
-script, which brings the rest of the style along.
+"""Serves the web UI's HTML, script and icon.
 
-A browser takes longer to understand the script than for all else. So what it gets first is so little that the rows are
-on the screen at once. The modules in `web/` stay as they are written. The script holds each in a function of its own,
-after those that it imports; so the browser need not come back for one after the other, which takes longer than all the
-rest.
+Parsing the script is the slowest part of loading. So the HTML is small, and already contains the first rows of the tree
+and the data for the first view. The script follows, and carries the rest of the CSS.
+
+The modules in `static/` need no build step. They are bundled here at run time, each wrapped in a function and placed
+after its imports. This saves the browser a round trip per module, which would take longer than everything else.
 """
 
 from __future__ import annotations
@@ -26,27 +26,29 @@ from zkstore.net.http.messages import HTML, Request, Response
 from zkstore.net.http.routes import Route
 
 FirstAnswers = Callable[[Request], Awaitable[Mapping[str, bytes]]]
-"""What the page is going to ask for first, by address, and the answers in JSON."""
+"""Returns the JSON responses that the browser needs first, keyed by URL."""
 
 _WEB: Final = resources.files(__package__).joinpath("web")
-_STYLES: Final = ("frame.css", "parts.css")
+_STYLES: Final = ("layout.css", "components.css")
 _IMPORT: Final = re.compile(r'^import \{ (.+) \} from "\./(\w+)\.js";\n', re.MULTILINE)
 _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) (\w+))", re.MULTILINE)
-_TYPES: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
-"""Comments that tell types: a sixth of the script, and nothing to a browser."""
+_JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
+"""Matches JSDoc comments, which are a sizeable part of the script and of no use to a browser."""
 
 _GZIP: Final = 31
 """zlib's `wbits` for gzip with the largest window."""
 
 _CHILDREN: Final = "/api/children?"
-_LIGHTS: Final = ("light", "dark")
+_THEMES: Final = ("light", "dark")
 _ROWS_MAX: Final = 60
-"""As many as fit on a screen; each costs the browser time before it shows the first."""
+"""About one screen of rows. Each extra row delays the first paint."""
 _ROOT: Final = {"name": "/", "num_children": 0}
 
 
 def routes(first_answers: FirstAnswers | None = None) -> list[Route]:
-    """The page, its script, and its icon. Without answers to take along the page asks for all."""
+    """Return the routes for the HTML, the script and the icon. Without preloaded responses, the browser fetches all
+    data.
+    """
 
     async def page(request: Request) -> Response:
         answers = {} if first_answers is None else await first_answers(request)
@@ -55,9 +57,9 @@ def routes(first_answers: FirstAnswers | None = None) -> list[Route]:
     async def code(request: Request) -> Response:
         plain, packed = _code()
         headers = {"Cache-Control": "max-age=31536000, immutable", "Vary": "Accept-Encoding"}
-        if _takes_gzip(request):
+        if _accepts_gzip(request):
             headers["Content-Encoding"] = "gzip"
-        content = packed if _takes_gzip(request) else plain
+        content = packed if _accepts_gzip(request) else plain
         return Response(content=content, content_type="text/javascript; charset=utf-8", headers=headers)
 
     async def icon(_: Request) -> Response:
@@ -67,23 +69,23 @@ def routes(first_answers: FirstAnswers | None = None) -> list[Route]:
             headers={"Cache-Control": "max-age=3600"},
         )
 
-    # Browsers ask for a module with Origin, which differs from Host behind a proxy that replaces Host.
+    # Browsers send Origin when they fetch a module, and it differs from Host behind a proxy that rewrites Host.
     script = Route("GET", "/web/page.js", code, takes_any_origin=True)
     return [Route("GET", "/", page), script, Route("GET", "/web/icon.svg", icon)]
 
 
 def _page(request: Request, answers: Mapping[str, bytes]) -> Response:
-    """`index.html` with these answers in it."""
-    style, nonce = _read("first.css"), secrets.token_urlsafe(16)
+    """Render `index.html` with these responses embedded."""
+    style, nonce = _read("critical.css"), secrets.token_urlsafe(16)
     light = json.loads(answers.get("/api/about", b"{}")).get("light")
     children = next((answer for address, answer in answers.items() if address.startswith(_CHILDREN)), None)
     parts = {
-        "light": f' data-light="{light}"' if light in _LIGHTS else "",
+        "light": f' data-light="{light}"' if light in _THEMES else "",
         "style": style,
         "rows": _first_rows(children),
         "answers": _as_data(answers),
         "script": f"/web/page.js?{_version()}",
-        "begin": _read("begin.js"),
+        "begin": _read("loader.js"),
         "nonce": nonce,
     }
     content = re.sub(r"\{(\w+)\}", lambda found: parts[found[1]], _read("index.html")).encode(errors="replace")
@@ -93,13 +95,13 @@ def _page(request: Request, answers: Mapping[str, bytes]) -> Response:
         "Cross-Origin-Opener-Policy": guard.opener_policy(request),
         "Vary": "Accept-Encoding",
     }
-    if _takes_gzip(request):
+    if _accepts_gzip(request):
         headers["Content-Encoding"] = "gzip"
         content = _gzip(content)
     return Response(content=content, content_type=HTML, headers=headers)
 
 
-def _takes_gzip(request: Request) -> bool:
+def _accepts_gzip(request: Request) -> bool:
     return "gzip" in request.headers.get("accept-encoding", "")
 
 
@@ -110,33 +112,33 @@ def _gzip(content: bytes) -> bytes:
 
 @cache
 def _code() -> tuple[bytes, bytes]:
-    """All modules and the style that they need; plain, and packed."""
+    """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
     style = json.dumps("".join(map(_read, _STYLES)))
-    code = (_read("first.js").replace('"{style}"', style) + script("main")).encode()
+    code = (_read("prelude.js").replace('"{style}"', style) + script("main")).encode()
     return code, _gzip(code)
 
 
 @cache
 def _version() -> str:
-    """The script's version in its address, so that a browser caches it until it changes."""
+    """Return a hash of the script for its URL, so that browsers cache it until it changes."""
     return hashlib.sha256(_code()[0]).hexdigest()[:16]
 
 
 def _as_data(answers: Mapping[str, bytes]) -> str:
-    """A JSON object that no value can end as markup: `<` stands in strings only, where it may be escaped."""
+    """Encode the responses as JSON that is safe to embed in HTML. `<` occurs only in strings, so it can be escaped."""
     entries = (b'"%b":%b' % (address.encode(), answer) for address, answer in answers.items())
     return (b"{" + b",".join(entries) + b"}").replace(b"<", b"\\u003c").decode()
 
 
 def script(name: str) -> str:
-    """A module of `web/` and all that it imports, as one script."""
+    """Bundle a module of `static/` and all its imports into one script."""
     found: dict[str, str] = {}
     _collect(name, found)
     return "".join(found.values())
 
 
 def _collect(name: str, found: dict[str, str]) -> None:
-    text = _TYPES.sub("", _read(f"{name}.js"))
+    text = _JSDOC.sub("", _read(f"{name}.js"))
     for _, imported in _IMPORT.findall(text):
         if imported not in found:
             _collect(imported, found)
@@ -151,14 +153,15 @@ def _read(name: str) -> str:
 
 
 def _digest(text: str) -> str:
-    """As a content policy names a piece of the page."""
+    """Return the hash by which a Content-Security-Policy allows this inline content."""
     return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
 
 
 def _first_rows(children: bytes | None) -> str:
-    """The first rows of the tree as markup, which a browser shows while it still fetches the script.
+    """Render the first rows of the tree as HTML, which the browser shows while it fetches the script.
 
-    They look as `web/tree.js` makes them, without what can be clicked. `children` is the JSON of the root's children.
+    They look like the rows that `tree.js` builds, but are not interactive. `children` is the JSON of the root's
+    children.
     """
     if children is None:
         return ""

@@ -1,10 +1,10 @@
-"""Writes: each visitor has its own session with the server, with the identities that it has proved.
+"""Writes from the web UI. Each user has a client session with the server, under that user's identities.
 
-So ACLs, quotas and limits hold as for every client, a follower hands on to its leader, and history tells who it was.
-The session lives as long as the page is open somewhere, and with it the ephemeral znodes that were made there.
+So ACLs, quotas and limits apply as for any client, a follower forwards writes to its leader, and history records the
+author. The session and its ephemeral znodes live as long as the user has a tab open.
 
-`bytes_max` is the limit for one request. The server would close the session's connection at a longer one, so such a
-write is refused before it is sent, by RequestTooLargeError.
+`bytes_max` is the size limit for one request. The server would close the connection on a larger request, so such a
+write raises RequestTooLargeError before it is sent.
 """
 
 from __future__ import annotations
@@ -44,60 +44,60 @@ from zkstore.wire.records import DeleteRequest, SetAclRequest, SetDataRequest
 
 
 class ConflictError(ZkStoreError):
-    """The tree is not as the visitor saw it when it gave the order."""
+    """The tree differs from what the user saw when submitting the request."""
 
 
 Adopt = Callable[[socket.socket, tuple[str, int], Sequence[Identity]], None]
-"""Has the server serve a socket of this process: for a client with this address and these identities."""
+"""Makes the server serve an in-process socket, as a client with the given address and identities."""
 
-_SERVER: Final = "page:1"  # what stands for an address; the socket is there already
+_SERVER: Final = "page:1"  # a placeholder address; the socket is already connected
 _TIMEOUT_MS: Final = 10_000
-_OPENING_MS: Final = 3_000
+_CONNECT_TIMEOUT_MS: Final = 3_000
 _FINAL: Final = (SessionState.EXPIRED, SessionState.AUTH_FAILED, SessionState.CLOSED)
-_LOOK_S: Final = 5.0
+_IDLE_CHECK_S: Final = 5.0
 _CLOSING_S: Final = 0.01
 _LINGER_S: Final = 30.0
 _LISTED_MAX: Final = 10_000
-PLANNED_ZNODE_BYTES: Final = 1_500  # what a znode of a copy or an import needs as a record and as a step of the plan
-_COPIES: Final = 4  # of a copied value at once: as it was read, as it is wanted, in the plan and in its request
-_COPIED_BYTES_MAX: Final = 64 << 20  # the server holds them in memory while it copies
+PLANNED_ZNODE_BYTES: Final = 1_500  # memory per copied or imported znode, for its record and its step in the plan
+_COPIES: Final = 4  # copies of a value in memory at once: as read, as wanted, in the plan and in the request
+_COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
 _ADVANCED_AT_ONCE_MAX: Final = 1_000
-_DELETED_MAX: Final = 500  # by one request
+_DELETED_MAX: Final = 500  # deletes per multi request
 IMPORTED_BYTES_MAX: Final = 32 << 20
-"""The limit for a file, which is held in memory until its znodes are made."""
+"""The size limit for an imported file, which is held in memory until its znodes are created."""
 _WRITE_BYTES: Final = 50
-"""What each znode adds to a request, beside its path and data."""
+"""The overhead of each znode in a request, besides its path and data."""
 _HEADER_BYTES: Final = 8  # a request's xid and opcode
 
 
 class Sessions:
-    """The visitors' sessions, at most `count_max`: each takes descriptors. `run` has to be running."""
+    """The users' client sessions, limited to `count_max` because each uses descriptors. `run` must be running."""
 
     def __init__(self, adopt: Adopt, count_max: int) -> None:
         self._adopt = adopt
         self._count_max = count_max
         self._count = 0
-        self._forgotten: dict[Client, trio.Event] = {}
+        self._close_events: dict[Client, trio.Event] = {}
         self._nursery: trio.Nursery | None = None
         self._clients: dict[Visitor, Client] = {}
         self._opening: dict[Visitor, trio.Lock] = {}
-        self._at_work: list[Client] = []
+        self._busy: list[Client] = []
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Until cancelled."""
+        """Host the sessions' tasks until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
             await trio.sleep_forever()
 
     async def client(self, visitor: Visitor, peer: tuple[str, int]) -> Client:
-        """The visitor's client. Raises ClientError where the server does not serve now."""
+        """Return the user's client, opening a session if needed. Raises ClientError if the server is not serving."""
         async with self._opening.setdefault(visitor, trio.Lock()):
             client = self._clients.get(visitor)
             if client is None or client.state in _FINAL:
-                assert self._nursery is not None, "nobody runs the visitors' sessions"
+                assert self._nursery is not None, "`run` is not running"
                 try:
-                    client = await self._nursery.start(self._keep, visitor, peer)
+                    client = await self._nursery.start(self._run_session, visitor, peer)
                 finally:
                     if visitor not in self._clients:
                         self._opening.pop(visitor, None)
@@ -105,44 +105,52 @@ class Sessions:
 
     @contextmanager
     def at_work(self, client: Client) -> Iterator[None]:
-        """While it does something long, its session stays, though nothing else may be heard of the visitor."""
-        self._at_work.append(client)
+        """Keep a client's session open during a long operation, even if its user is otherwise inactive."""
+        self._busy.append(client)
         try:
             yield
         finally:
-            self._at_work.remove(client)
+            self._busy.remove(client)
 
     def forget(self, visitor: Visitor) -> None:
-        """End a visitor's session. Its next write begins another one."""
+        """Close a user's session. The next write opens a new one."""
         if (client := self._clients.pop(visitor, None)) is not None:
-            self._forgotten[client].set()
+            self._close_events[client].set()
 
     async def _make_room(self) -> None:
-        """Wait until fewer sessions than allowed are open, opening or closing. End the one that is missed least."""
+        """Wait until there is room for a session, counting those that are opening or closing. Evict one if needed."""
         while self._count >= self._count_max:
             if len(self._clients) >= self._count_max:
-                self.forget(min(self._clients, key=self._worth))
+                self.forget(min(self._clients, key=self._eviction_key))
             await trio.sleep(_CLOSING_S)
 
-    def _worth(self, visitor: Visitor) -> tuple[bool, bool, bool, float]:
-        """Even a session at work may have to go: a stranger could keep all of them waiting for the rest of a file."""
-        is_at_work = self._clients[visitor] in self._at_work
-        return has_super(visitor.identities), is_at_work, bool(visitor.streams), visitor.seen_s
+    def _eviction_key(self, visitor: Visitor) -> tuple[bool, bool, bool, float]:
+        """Return the key that orders sessions for eviction, lowest first.
 
-    async def _keep(self, visitor: Visitor, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]) -> None:
+        Even a busy session can be evicted, because an attacker could keep every session waiting for the rest of an
+        upload.
+        """
+        is_busy = self._clients[visitor] in self._busy
+        return has_super(visitor.identities), is_busy, bool(visitor.streams), visitor.seen_s
+
+    async def _run_session(
+        self, visitor: Visitor, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]
+    ) -> None:
         dial = dial_within(lambda server_end: self._adopt(server_end, peer, visitor.identities))
         own = None
         await self._make_room()
         self._count += 1
         try:
-            async with connect(_SERVER, timeout_ms=_TIMEOUT_MS, connect_timeout_ms=_OPENING_MS, dial=dial) as client:
+            async with connect(
+                _SERVER, timeout_ms=_TIMEOUT_MS, connect_timeout_ms=_CONNECT_TIMEOUT_MS, dial=dial
+            ) as client:
                 self._clients[visitor] = own = client
-                self._forgotten[client] = forgotten = trio.Event()
+                self._close_events[client] = forgotten = trio.Event()
                 task_status.started(client)
                 while self._clients.get(visitor) is client and client.state not in _FINAL:
-                    if client not in self._at_work and not self._is_here(visitor):
+                    if client not in self._busy and not self._is_active(visitor):
                         break
-                    with trio.move_on_after(_LOOK_S):
+                    with trio.move_on_after(_IDLE_CHECK_S):
                         await forgotten.wait()
         except ClientError:
             if own is None:
@@ -150,8 +158,8 @@ class Sessions:
         finally:
             self._count -= 1
             if own is not None:
-                del self._forgotten[own]
-            if self._clients.get(visitor) is own:  # else the visitor has another one already
+                del self._close_events[own]
+            if self._clients.get(visitor) is own:  # otherwise the user already has a new session
                 self._clients.pop(visitor, None)
             if visitor not in self._clients and not self._is_opening(visitor):
                 self._opening.pop(visitor, None)
@@ -160,37 +168,39 @@ class Sessions:
         lock = self._opening.get(visitor)
         return lock is not None and lock.locked()
 
-    def _is_here(self, visitor: Visitor) -> bool:
+    def _is_active(self, visitor: Visitor) -> bool:
         return bool(visitor.streams) or trio.current_time() - visitor.seen_s < _LINGER_S
 
 
-def _demand_room(path: str, body: bytes, bytes_max: int) -> None:
+def _check_size(path: str, body: bytes, bytes_max: int) -> None:
     if (size := _HEADER_BYTES + len(body)) > bytes_max:
         raise RequestTooLargeError(path, size, bytes_max)
 
 
 def demand_room_for_path(path: str, bytes_max: int) -> None:
-    """Raises RequestTooLargeError where the path alone is too long to read or delete the znode."""
-    _demand_room(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
+    """Raise RequestTooLargeError if the path alone is too long for a read or delete request."""
+    _check_size(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
 
 
 async def create(
     client: Client, path: str, data: bytes | None, *, bytes_max: int, acl: tuple[Acl, ...] = OPEN_ACL, **kind: Any
 ) -> str:
-    """As `Client.create`."""
-    _demand_room(path, create_operation(Chroot(""), path, data, acl, **kind).request.encode(), bytes_max)
+    """Like `Client.create`, but check the request's size first."""
+    _check_size(path, create_operation(Chroot(""), path, data, acl, **kind).request.encode(), bytes_max)
     return await client.create(path, data, acl=acl, **kind)
 
 
 async def set_data(client: Client, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
-    """As `Client.set`."""
-    _demand_room(path, SetDataRequest(path.encode(), data, version).encode(), bytes_max)
+    """Like `Client.set`, but check the request's size first."""
+    _check_size(path, SetDataRequest(path.encode(), data, version).encode(), bytes_max)
     return await client.set(path, data, version=version)
 
 
 async def demand_same(client: Client, path: str, czxid: int | None) -> None:
-    """Raises BadVersionError where the znode was made anew since the visitor read its `czxid`: it counts its versions
-    from 0 again, so they do not tell."""
+    """Raise BadVersionError if the znode was recreated since the user read its `czxid`.
+
+    A recreated znode counts its versions from 0 again, so a version check cannot detect this.
+    """
     if czxid is None:
         return
     await client.sync()
@@ -202,16 +212,16 @@ async def demand_same(client: Client, path: str, czxid: int | None) -> None:
 async def set_acl(
     client: Client, tree: TreeAt, path: str, acl: tuple[Acl, ...], version: int, *, with_subtree: bool, bytes_max: int
 ) -> int:
-    """Change the ACL of a znode if it still has that version, and then of all below it. Returns of how many."""
+    """Set a znode's ACL if `version` matches, and optionally its descendants' ACLs. Return how many were set."""
     descendants = (await below(client, tree, path))[:-1] if with_subtree else []
     longest = max([path, *descendants], key=lambda each: len(each.encode()))
-    _demand_room(longest, SetAclRequest(longest.encode(), acl, version).encode(), bytes_max)
+    _check_size(longest, SetAclRequest(longest.encode(), acl, version).encode(), bytes_max)
     await client.set_acl(path, acl, version=version)
 
     async def set_one(each: str) -> bool:
         try:
             await client.set_acl(each, acl)
-        except NoNodeError:  # gone meanwhile
+        except NoNodeError:  # deleted concurrently
             return False
         return True
 
@@ -219,7 +229,7 @@ async def set_acl(
 
 
 async def delete(client: Client, tree: TreeAt, path: str, version: int, count: int) -> int:
-    """Delete a znode and all below it, if that is still as many znodes as the visitor has confirmed."""
+    """Delete a subtree, if it still has the `count` znodes that the user confirmed. Return that count."""
     paths = await below(client, tree, path)
     if len(paths) != count:
         raise ConflictError(f"there are {len(paths)} znodes at and below {path} now, not {count}")
@@ -235,9 +245,10 @@ async def delete(client: Client, tree: TreeAt, path: str, version: int, count: i
 
 
 async def below(client: Client, tree: TreeAt, path: str) -> list[str]:
-    """A znode and all below it, children before their parents. Raises ConflictError where they are too many.
+    """Return a subtree's paths, children before parents. Raises ConflictError if there are too many.
 
-    `tree`, this server's own, says which have children: to ask each of thousands for its own takes many seconds.
+    The server's own `tree` shows which znodes are leaves. Listing each of thousands through the client would take many
+    seconds.
     """
     found = [path]
     at = 0
@@ -251,7 +262,7 @@ async def below(client: Client, tree: TreeAt, path: str) -> list[str]:
         except NoNodeError:
             if not at:
                 raise
-            del found[at]  # gone meanwhile
+            del found[at]  # deleted concurrently
             continue
         found += [f"{'' if found[at] == '/' else found[at]}/{name}" for name in names]
         if len(found) > _LISTED_MAX:
@@ -262,26 +273,26 @@ async def below(client: Client, tree: TreeAt, path: str) -> list[str]:
 
 @contextmanager
 def making(path: str) -> Iterator[None]:
-    """Say which znode is missing where one cannot be made below it: the server names the new one."""
+    """Name the missing parent when creating `path` fails. The server's error names only the new znode."""
     try:
         yield
     except NoNodeError as error:
         if error.path != path:
             raise
         above = parent_of(path.encode()).decode()
-        raise ConflictError(f"{path} cannot be made before {above}, which is not there") from error
+        raise ConflictError(f"{path} cannot be created because its parent {above} does not exist") from error
 
 
 async def copy(
     client: Client, tree: TreeAt, path: str, target: str, *, moves: bool, bytes_max: int
 ) -> tuple[int, list[str]]:
-    """Copy or move a subtree to where nothing is yet, or finish that. Returns how many znodes, and warnings.
+    """Copy or move a subtree to a new path, or resume an interrupted copy. Return the znode count and warnings.
 
-    `tree` tells containers and znodes with a TTL, which no client can; `bytes_max` is what one request may have.
-    Ephemeral znodes are their sessions', and left out. Raises RequestError.
+    `tree` identifies containers and TTL znodes, which a client cannot do. Ephemeral znodes belong to their sessions, so
+    they are not copied. Raises RequestError.
     """
     if (target + "/").startswith(path.rstrip("/") + "/"):
-        raise ConflictError(f"{target} is {path} itself, or lies below it")
+        raise ConflictError(f"{target} is {path} itself, or is below it")
     if is_zookeepers(path.encode()):
         raise ConflictError(f"{path} belongs to the server, and cannot be copied or moved")
     await client.sync()
@@ -301,14 +312,14 @@ async def copy(
         with making(target):
             return len(wanted), await executor.carry_out(client, whole, bytes_max=bytes_max)
 
-    is_copied = moves and wanted.keys() < there.keys()  # a move that was cut off while it deleted
+    is_copied = moves and wanted.keys() < there.keys()  # a move that was interrupted while deleting the source
     can_be_cut_off = not is_small or any(step.acl != OPEN_ACL or step.counter for step in whole.steps)
     part, full = (wanted, there) if is_copied else (there, wanted)
     is_alike = all(each in full and planner.is_begun(record, full[each]) for each, record in part.items())
     if not (can_be_cut_off and is_alike):
         raise NodeExistsError(target)
     warnings: list[str] = []
-    if not is_copied:  # the copy is complete before the first of the old znodes goes
+    if not is_copied:  # finish the copy before deleting any source znode
         with making(target):
             _, warnings = await _fill(client, there, wanted, bytes_max)
     try:
@@ -320,7 +331,7 @@ async def copy(
 
 
 async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
-    """A subtree as the visitor may read it, with the kinds of its znodes."""
+    """Read a subtree with the user's rights, and add each znode's kind from `tree`."""
     found: dict[bytes, bytes] = {}
     size = 0
     async with aclosing(subtrees.read(client, top)) as znodes:
@@ -341,7 +352,7 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
 async def _fill(
     client: Client, there: dict[bytes, bytes], wanted: dict[bytes, bytes], bytes_max: int
 ) -> tuple[int, list[str]]:
-    """Make the wanted znodes, and leave all others. Returns how many writes, and warnings."""
+    """Write the wanted znodes, leaving all others unchanged. Return the number of writes, and warnings."""
     changes = await subtrees.changes(client, {path: there[path] for path in there.keys() & wanted.keys()}, wanted)
     plan = await trio.to_thread.run_sync(lambda: planner.plan(changes, checks_versions=False))
     executor.demand_room(plan, bytes_max)
@@ -349,7 +360,7 @@ async def _fill(
 
 
 async def bring_in(client: Client, file: bytes, target: str, bytes_max: int) -> tuple[int, list[str]]:
-    """Make the znodes of an export again, the topmost at `target`. Returns how many writes, and warnings."""
+    """Import an export file with its root at `target`. Return the number of writes, and warnings."""
     wanted = await trio.to_thread.run_sync(_wanted_of, file, target)
     there = {name: record async for path, record in subtrees.read(client, target) if (name := path.encode()) in wanted}
     with making(target):
@@ -366,5 +377,5 @@ def _wanted_of(file: bytes, target: str) -> dict[bytes, bytes]:
         raise ConflictError("there is no znode in this file")
     top = min(records, key=len)
     if any(not is_at_or_below(path, top) for path in records):
-        raise ConflictError("the znodes in this file have no common top; export one subtree")
+        raise ConflictError("the znodes in this file have no common root; export one subtree")
     return subtrees.placed(records.items(), top, target.encode())[0]

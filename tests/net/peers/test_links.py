@@ -191,7 +191,7 @@ async def test_a_link_whose_other_end_never_reads_is_closed(
         three.say(1, accepted, Propose(PROPOSE, bytes(8_000_000), 0, ()))
         await three.settle()
     assert three[1].links[-1] == ("broke", accepted, 2)
-    assert "bytes wait to be sent, and the other side does not read" in warnings_in(caplog)[0]
+    assert "bytes are queued, and the other side is not reading" in warnings_in(caplog)[0]
 
 
 async def test_a_message_longer_than_others_may_wait_for_is_followed_by_others(

@@ -72,7 +72,8 @@ def test_two_servers_with_one_id_are_told_from_one_whose_connection_was_cut_off(
     for clock.now_s in (151, 152, 153):
         log.replaced(here, there)
     assert caplog.messages == [
-        "two servers seem to have the id 2, and connect in turns from 10.0.0.2 and 10.0.0.4: give each its own (myid)"
+        "two servers seem to have the id 2, and connect alternately from 10.0.0.2 and 10.0.0.4: "
+        "give each its own (myid)"
     ]
 
 
@@ -118,4 +119,4 @@ def test_one_that_stays_away_is_named_and_so_is_its_return(story: Story) -> None
     assert story.miss(32.0) == [away, f"{away} (and 2 more times since the last report)"]
     for _ in range(2):
         story.reach.reached(2)
-    assert story.miss(33.0)[2:] == ["server 2 is reached again"]
+    assert story.miss(33.0)[2:] == ["server 2 is reachable again"]

@@ -282,7 +282,7 @@ async def test_who_falls_silent_before_the_proof_is_disconnected(
         for stranger in (silent, slow):
             assert stranger.is_hung_up_on()
             stranger.close()
-        assert all("no introduction within 5000 ms" in line for line in warnings_in(caplog))
+        assert all("no handshake within 5000 ms" in line for line in warnings_in(caplog))
 
 
 async def test_strangers_who_have_not_proved_themselves_make_way(mock_clock: MockClock) -> None:

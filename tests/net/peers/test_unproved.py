@@ -33,8 +33,8 @@ def _hello(sender: int = 2, receiver: int = 1, version: int = VERSION, ensemble_
         pytest.param(struct.pack(">I", 0), "a frame of 0 bytes", id="nothing"),
         pytest.param(struct.pack(">I", 2_100) + bytes(2_100), "a message of more than 2048 bytes", id="long"),
         pytest.param(struct.pack(">I", 70_000), "a frame of 70000 bytes", id="longer"),
-        pytest.param(b"".join(frames_of(b"\xc1")), "does not introduce itself", id="garbage"),
-        pytest.param(b"".join(frames_of(message_codec.encode(vote(2)))), "does not introduce itself", id="vote"),
+        pytest.param(b"".join(frames_of(b"\xc1")), "does not identify itself", id="garbage"),
+        pytest.param(b"".join(frames_of(message_codec.encode(vote(2)))), "does not identify itself", id="vote"),
         pytest.param(_hello(sender=9), "server 9 is not a member", id="unknown id"),
         pytest.param(_hello(sender=1), "it says that it is server 1, and so is this one", id="own id"),
         pytest.param(_hello(sender=-3), "-3 is not a valid server id", id="no id"),
@@ -93,7 +93,7 @@ async def test_who_does_not_introduce_themselves_is_disconnected(
     mock_clock.jump(0.3)
     await three.settle()
     assert stranger.is_hung_up_on()
-    assert [line.partition("refused: ")[2] for line in warnings_in(caplog)] == ["no introduction within 5000 ms"]
+    assert [line.partition("refused: ")[2] for line in warnings_in(caplog)] == ["no handshake within 5000 ms"]
     stranger.close()
 
 
@@ -119,7 +119,7 @@ async def test_a_link_on_which_nothing_is_said_is_closed(
         (LINK, [struct.pack(">I", 1 << 24 | 1) + b"x", frames_of(b"y")[0]], "a message begins within another one"),
         (LINK, [struct.pack(">I", 9 << 24 | 1) + b"x"], "a frame begins with the byte 0x09"),
         (GOSSIP, frames_of(message_codec.encode(vote(3))), "a vote in the name of server 3"),
-        (GOSSIP, frames_of(message_codec.encode(commit(1))), "a Commit where votes are exchanged"),
+        (GOSSIP, frames_of(message_codec.encode(commit(1))), "a Commit on a gossip connection"),
         (GOSSIP, frames_of(bytes(1_025)), "a message of more than 1024 bytes"),
         (GOSSIP, frames_of(message_codec.encode(vote(2))) * 1_001, "it has sent more than 1000 votes in a second"),
     ],

@@ -140,7 +140,7 @@ def test_a_new_znode_is_named_by_a_whole_path_too(browser: Browser, server: Page
     page.get_by_role("button", name="New").click()
     page.get_by_role("button", name="Create").click()
     expect(page.locator("input:invalid")).to_be_focused()
-    for name, words in (("a/b", "/app/a/b cannot be made before /app/a,"), ("/app/database", "is there already")):
+    for name, words in (("a/b", "because its parent /app/a does not exist"), ("/app/database", "already exists")):
         page.get_by_role("textbox", name="Name").fill(name)
         page.get_by_role("button", name="Create").click()
         expect(page.get_by_role("alert")).to_contain_text(words)

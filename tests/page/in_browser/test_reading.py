@@ -119,8 +119,8 @@ def test_formats_are_recognised_and_shown_without_loss(browser: Browser) -> None
 def test_a_difference_holds_both_texts(browser: Browser) -> None:
     assert (
         browser.new_page().evaluate(
-            f"""async () => {{{web_page.script("difference")}
-          const {{ compare }} = $difference;"""
+            f"""async () => {{{web_page.script("diff")}
+          const {{ compare }} = $diff;"""
             """
           let seed = 7;
           const random = (below) => (seed = (seed * 48271) % 2147483647) % below;

@@ -1,9 +1,12 @@
-"""A small HTTP/1.1 server in trio tasks of its own: for people, probes and monitoring, never for ZooKeeper's clients.
+"""A small HTTP/1.1 server for the web UI, probes and monitoring. It runs in its own trio tasks.
 
-Belongs here: connections, their bounds, what a request must look like, and how answers are sent. Does not: what is
-asked for. The caller brings the routes, which `zkstore.admin.http_answers` puts together.
+This package handles connections, limits, request validation and sending responses. The caller supplies the routes.
 
-Read `messages`, what a handler gets and gives, with `json_text` and `events`, which make two kinds of answer; `routes`,
-which handler that is; `guard`, what foreign web pages may not do; `slots`, who makes room;
-then `connection` and `server`.
+    messages            the request and response types; read this first
+    json_text, events   JSON responses, and server-sent events
+    routes              maps a method and a path to a handler
+    guard               defends against cross-site requests and DNS rebinding
+    owner_link          authenticates the server's owner by a token
+    slots, memory       the limits on connections and memory
+    connection, server  serve one connection, and accept connections
 """

@@ -1,7 +1,7 @@
-"""One connection: requests come in one after the other, and each gets its answer; `h11` knows the grammar.
+"""Serves the requests of one HTTP connection in sequence, using `h11` for the protocol.
 
-Each step has a timeout: receiving a whole head, receiving the next piece of a body, and sending the next piece of an
-answer.
+Each step has a timeout: receiving a complete request head, receiving the next chunk of a body, and sending the next
+chunk of a response.
 """
 
 from __future__ import annotations
@@ -24,31 +24,31 @@ from zkstore.net.http.slots import Slot
 
 _RECEIVE_BYTES: Final = 1 << 16
 _SEND_BYTES: Final = 1 << 16
-_ANSWER_COPIES: Final = 2
+_RESPONSE_COPIES: Final = 2
 _BODY_COPIES: Final = 8
-"""In pieces, whole, as text, parsed, decoded, and as a request on its way to the client port."""
+"""How many copies of a body may exist at once: in chunks, joined, as text, parsed, decoded, and as a client request."""
 _STORED_BYTES_MIN: Final = 1 << 40
-"""A route that takes bodies this long writes them to disk, or does not read them."""
+"""A route that allows bodies this large streams them to disk or ignores them, so they need no memory."""
 
 _WORK_S: Final = 0.004
-"""A long answer uses the processor for this long, then pauses for as long."""
+"""A streamed response uses the CPU for this long, and then pauses for the same time."""
 
-_FAREWELL_S: Final = 1.0
-"""The time for ending an endless answer, and for the other end to read why it is refused."""
+_LINGER_S: Final = 1.0
+"""The time allowed for terminating an endless response, and for a refused client to read the error."""
 
-_LATE: Final = "the client took too long to send the request"
+_TIMEOUT_MESSAGE: Final = "the client took too long to send the request"
 _FIELDS_MAX: Final = 100
 _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 
 class Bounds(NamedTuple):
-    """What one connection may take.
+    """The limits of one HTTP connection.
 
     Attributes:
-        idle_s: for each step, and from an answer to the next request.
-        age_s: the connection then ends after the current answer, and an endless answer is cut off. So no caller stays
-            for ever at one of several servers, or with a certificate that has expired.
-        head_bytes: of a request's first line and its headers.
+        idle_s: the timeout for each step, and between a response and the next request.
+        age_s: the maximum lifetime. The connection then closes after the current response, and an endless response is
+        cut off. This keeps a caller from staying on one of several servers forever, or outliving its certificate.
+        head_bytes: the maximum size of the request line and headers.
     """
 
     idle_s: float = 30.0
@@ -57,7 +57,7 @@ class Bounds(NamedTuple):
 
 
 class Caller(NamedTuple):
-    """The other end of a connection; `Request` describes the fields."""
+    """The remote end of a connection. `Request` describes the fields."""
 
     address: str
     certificate: bytes | None = None
@@ -67,8 +67,11 @@ class Caller(NamedTuple):
 
 
 class HttpConnection:
-    """`respond` gives the answer to a request, whose body may have as many bytes as `body_bytes_max` says. Both may
-    raise HttpError."""
+    """One HTTP connection.
+
+    `respond` returns the response to a request, and `body_bytes_max` returns the limit for its body. Both may raise
+    HttpError.
+    """
 
     def __init__(
         self,
@@ -92,17 +95,17 @@ class HttpConnection:
         self._body_left = 0
         self._unsent = bytearray()
         self._sending = trio.Lock()
-        self._is_cut = False  # something was sent in part, so nothing can follow
+        self._is_broken = False  # a send was interrupted, so nothing more can follow
 
     async def serve(self) -> None:
         """Serve requests until either side ends the connection.
 
-        Raises trio.BrokenResourceError if the other end is gone or stalls.
+        Raises trio.BrokenResourceError if the client disconnects or stalls.
         """
         while await self._serve_one():
             self._http.start_next_cycle()
         if self._http.their_state in (h11.SEND_BODY, h11.ERROR):
-            await self._take_leave()
+            await self._linger()
 
     async def _serve_one(self) -> bool:
         """Serve one request, and return whether another may follow."""
@@ -115,33 +118,34 @@ class HttpConnection:
                 is_head = head.method == b"HEAD"
                 request.enter_context(memory.borrowing(self._lender()))
                 response = await self._respond(self._request(head))
-                if isinstance(response.content, bytes) and head.method == b"GET":  # A write has happened, and is told.
-                    memory.borrow(_ANSWER_COPIES * len(response.content))
+                # Only GET can still be refused. A write has already happened, so its result must be reported.
+                if isinstance(response.content, bytes) and head.method == b"GET":
+                    memory.borrow(_RESPONSE_COPIES * len(response.content))
             except HttpError as error:
                 response = error.response
             await self._send(response, is_head=is_head)
         self._slot.wait()
         return self._http.our_state is h11.DONE and self._http.their_state is h11.DONE
 
-    async def _take_leave(self) -> None:
-        """Read on before closing: a close while the other end still sends would destroy the answer."""
-        with trio.move_on_after(_FAREWELL_S):
+    async def _linger(self) -> None:
+        """Drain the input before closing. Closing while the client is still sending could destroy the response."""
+        with trio.move_on_after(_LINGER_S):
             if isinstance(self._stream, trio.abc.HalfCloseableStream):
                 await self._stream.send_eof()
             while await self._stream.receive_some(_RECEIVE_BYTES):
                 pass
 
-    # --- what comes in ----------------------------------------------------------------------------
+    # --- receiving --------------------------------------------------------------------------------
 
     async def _next_head(self) -> h11.Request | None:
-        """None if nothing more comes. Raises HttpError."""
+        """Return the next request head, or None if no more requests follow. Raises HttpError."""
         left_s = self._ends_s - trio.current_time()
         with trio.move_on_after(max(0.0, min(self._bounds.idle_s, left_s))):
             while (event := self._next_event()) is h11.NEED_DATA:
                 await self._receive()
             return event if isinstance(event, h11.Request) else None
         if self._http.trailing_data[0]:
-            raise HttpError(408, _LATE)
+            raise HttpError(408, _TIMEOUT_MESSAGE)
         return None
 
     def _next_event(self) -> h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]:
@@ -156,7 +160,7 @@ class HttpConnection:
         return bool(data)
 
     def _request(self, head: h11.Request) -> Request:
-        """Raises HttpError."""
+        """Build a `Request` from its head, and check the size limits. Raises HttpError."""
         if len(head.target) + sum(len(name) + len(value) for name, value in head.headers) > self._bounds.head_bytes:
             raise HttpError(431, f"the request's head is longer than {self._bounds.head_bytes} bytes")
         headers: dict[str, str] = {}
@@ -171,9 +175,9 @@ class HttpConnection:
         return request
 
     async def _body(self) -> AsyncIterator[bytes]:
-        """Raises HttpError where it is too long, or does not go on in time."""
+        """Yield the body's chunks. Raises HttpError if the body is too large or stalls."""
         if self._http.they_are_waiting_for_100_continue:
-            self._gather(h11.InformationalResponse(status_code=100, headers=[]))
+            self._buffer(h11.InformationalResponse(status_code=100, headers=[]))
             await self._flush()
         is_kept = self._body_left < _STORED_BYTES_MIN
         while True:
@@ -188,14 +192,14 @@ class HttpConnection:
             elif event is not h11.NEED_DATA:
                 return
             elif not await self._receive_in_time():
-                raise HttpError(408, _LATE)
+                raise HttpError(408, _TIMEOUT_MESSAGE)
 
     async def _receive_in_time(self) -> bool:
         with trio.move_on_after(self._bounds.idle_s):
             return await self._receive()
         return False
 
-    # --- what goes out ----------------------------------------------------------------------------
+    # --- sending ----------------------------------------------------------------------------------
 
     async def _send(self, response: Response, *, is_head: bool) -> None:
         self._skip_body()
@@ -206,18 +210,18 @@ class HttpConnection:
         if self._http.their_state is not h11.DONE or trio.current_time() >= self._ends_s:
             headers["Connection"] = "close"
         phrase = HTTPStatus(response.status).phrase
-        self._gather(h11.Response(status_code=response.status, headers=list(headers.items()), reason=phrase))
+        self._buffer(h11.Response(status_code=response.status, headers=list(headers.items()), reason=phrase))
         if isinstance(content, bytes):
             if not is_head:
-                self._gather(h11.Data(content))
+                self._buffer(h11.Data(content))
         elif not is_head:
-            await self._send_long(content, is_endless=response.is_endless)
+            await self._send_streamed(content, is_endless=response.is_endless)
         await self._finish()
 
     def _skip_body(self) -> None:
-        """Discard the part of the body that has arrived unread.
+        """Discard the unread part of the body that has already arrived.
 
-        If more is to come, the connection ends after the answer.
+        If more is still to come, the connection closes after the response.
         """
         while self._http.their_state is h11.SEND_BODY:
             try:
@@ -226,12 +230,12 @@ class HttpConnection:
             except HttpError:
                 return
 
-    async def _send_long(self, content: Iterator[bytes] | Producer, *, is_endless: bool) -> None:
+    async def _send_streamed(self, content: Iterator[bytes] | Producer, *, is_endless: bool) -> None:
         await self._flush()
         if not callable(content):
             await self._send_pieces(content)
         elif is_endless:
-            await self._send_until_gone(content)
+            await self._send_endless(content)
         else:
             await content(self._send_piece)
 
@@ -246,48 +250,48 @@ class HttpConnection:
                 gathered, begin_s = bytearray(), time.thread_time()
         await self._send_piece(gathered)
 
-    async def _send_until_gone(self, producer: Producer) -> None:
+    async def _send_endless(self, producer: Producer) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.cancel_scope.deadline = self._ends_s
-                nursery.start_soon(self._watch, nursery.cancel_scope)
+                nursery.start_soon(self._cancel_on_disconnect, nursery.cancel_scope)
                 await producer(self._send_piece)
                 nursery.cancel_scope.cancel()
         finally:
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + _FAREWELL_S):
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + _LINGER_S):
                 await self._finish()
 
-    async def _watch(self, listening: trio.CancelScope) -> None:
-        """Stop the answer when the other end hangs up. Anything else that it sends has to wait."""
+    async def _cancel_on_disconnect(self, listening: trio.CancelScope) -> None:
+        """Cancel the response when the client disconnects. Any other input stays buffered."""
         if not await self._receive():
             listening.cancel()
 
     async def _send_piece(self, piece: bytes | bytearray) -> None:
         async with self._sending:
-            self._gather(h11.Data(bytes(piece)))
+            self._buffer(h11.Data(bytes(piece)))
             await self._flush()
 
     async def _finish(self) -> None:
         if self._http.our_state is h11.SEND_BODY:
-            self._gather(h11.EndOfMessage())
+            self._buffer(h11.EndOfMessage())
         await self._flush()
 
-    def _gather(self, event: h11.Event) -> None:
+    def _buffer(self, event: h11.Event) -> None:
         self._unsent += self._http.send(event) or b""
 
     async def _flush(self) -> None:
-        """Raises trio.BrokenResourceError."""
+        """Send the buffered output. Raises trio.BrokenResourceError if the client does not read it."""
         data, self._unsent = memoryview(self._unsent), bytearray()
         for start in range(0, len(data), _SEND_BYTES):
-            if self._is_cut:
-                raise trio.BrokenResourceError("the answer has already been cut off")
-            self._is_cut = True
+            if self._is_broken:
+                raise trio.BrokenResourceError("the response was already interrupted")
+            self._is_broken = True
             with trio.move_on_after(self._bounds.idle_s):
                 await self._stream.send_all(data[start : start + _SEND_BYTES])
-                self._is_cut = False
+                self._is_broken = False
                 self._slot.note_progress()
-        if self._is_cut:
-            raise trio.BrokenResourceError("the client does not read the answer")
+        if self._is_broken:
+            raise trio.BrokenResourceError("the client is not reading the response")
 
 
 def _too_long() -> HttpError:
@@ -295,14 +299,14 @@ def _too_long() -> HttpError:
 
 
 class Target(NamedTuple):
-    """What the first line of a request asks for: a path and its parameters."""
+    """The target of a request line: a path and its query parameters."""
 
     path: str
     query: dict[str, str]
 
 
 def parse_target(text: str) -> Target:
-    """Raises HttpError if the text is no path, or a path that a client or a proxy would have normalised."""
+    """Parse a request target. Raises HttpError if it is invalid, or if a client or proxy would have normalised it."""
     try:
         if text.startswith("/"):
             written, _, query = text.partition("?")

@@ -1,4 +1,4 @@
-"""Server-sent events: an answer without an end, which browsers read by `EventSource`.
+"""Server-sent events: an endless response that browsers read with `EventSource`.
 
 Source: HTML standard, "Server-sent events".
 """
@@ -12,14 +12,14 @@ import trio
 
 from zkstore.net.http.messages import Response, Send
 
-_ALIVE_EVERY_S: Final = 10.0
-"""Shorter than proxies wait for the next byte. A write also reveals that a client's machine is gone."""
+_KEEPALIVE_INTERVAL_S: Final = 10.0
+"""The keepalive interval, shorter than the idle timeouts of proxies. Writing also detects a dead client."""
 
 
 class ServerSentEvent(NamedTuple):
-    """One event. `data` arrives as it is, with line ends as \\n.
+    r"""One event. `data` arrives unchanged, except that line endings become \\n.
 
-    Pages listen for `name`, and `id` comes back as `Last-Event-ID` when a browser reconnects.
+    Scripts subscribe by `name`. A browser sends `id` back as `Last-Event-ID` when it reconnects.
     """
 
     data: str
@@ -27,7 +27,7 @@ class ServerSentEvent(NamedTuple):
     id: str = ""
 
     def encode(self) -> bytes:
-        """The event as it is sent."""
+        """Return the event in its wire format."""
         head = "".join(
             f"{key}: {_on_a_line(value)}\n" for key, value in (("event", self.name), ("id", self.id)) if value
         )
@@ -38,30 +38,30 @@ class ServerSentEvent(NamedTuple):
 Give = Callable[[ServerSentEvent], Awaitable[None]]
 
 Feed = Callable[[Give], Awaitable[None]]
-"""Passes events to the given function, until it is cancelled or has no more."""
+"""Passes events to the given function, until it is cancelled or runs out of events."""
 
 
 def response(feed: Feed) -> Response:
-    """The events of `feed`. Browsers come back by themselves when it ends, a few seconds later."""
+    """Return a response that streams the events of `feed`. When it ends, browsers reconnect after a few seconds."""
 
     async def produce(send: Send) -> None:
-        await send(b":\n\n")  # Lets `EventSource` know at once that it is connected.
+        await send(b":\n\n")  # This comment makes `EventSource` report the connection as open immediately.
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_stay_alive, send)
+            nursery.start_soon(_keep_alive, send)
             await feed(lambda event: send(event.encode()))
             nursery.cancel_scope.cancel()
 
     return Response(
         content=produce,
         content_type="text/event-stream",
-        headers={"X-Accel-Buffering": "no"},  # nginx would gather events
+        headers={"X-Accel-Buffering": "no"},  # nginx would otherwise buffer the events
         is_endless=True,
     )
 
 
-async def _stay_alive(send: Send) -> None:
+async def _keep_alive(send: Send) -> None:
     while True:
-        await trio.sleep(_ALIVE_EVERY_S)
+        await trio.sleep(_KEEPALIVE_INTERVAL_S)
         await send(b":\n\n")
 
 

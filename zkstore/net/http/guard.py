@@ -1,9 +1,9 @@
-"""What keeps a web page from using its reader's browser against this server.
+"""Defends the HTTP server against cross-site requests and DNS rebinding.
 
-A page can send requests to any address that its reader can reach. It cannot read the answers, unless it makes a name of
-its own mean that address meanwhile (DNS rebinding). So a request over loopback must call this server by an address or
-by a known name, and so must any browser that changes something without a real password. And a browser's request must
-come from one of our own pages, unless it only follows a link.
+A web page can send requests to any address that its user's browser can reach. It cannot read the responses, unless it
+points its own host name at that address (DNS rebinding). So a loopback request must name this server by an IP address
+or a known host name. The same applies to any browser that changes something without a real password. In addition, a
+browser's request must come from the web UI itself, unless it only follows a link.
 
 Source: Fetch standard, "Origin header" and "forbidden request-header"; W3C, "Fetch Metadata Request Headers".
 """
@@ -20,11 +20,11 @@ from zkstore.net.http.messages import HTML, HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.net.local_sockets import is_loopback
 
-_SAME: Final = ("same-origin", "none")
-_OWN_SCRIPT: Final = "x-zkstore-page"
-"""Our page's script sends it, whatever a proxy makes of Host. A foreign one would need our permission (CORS)."""
+_TRUSTED_FETCH_SITES: Final = ("same-origin", "none")
+_WEB_UI_HEADER: Final = "x-zkstore-page"
+"""The web UI sends this header, which survives a proxy that rewrites Host. Another site would need CORS permission."""
 
-_FOR_ALL: Final = {
+_COMMON_HEADERS: Final = {
     "Cache-Control": "no-store",
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
@@ -32,7 +32,7 @@ _FOR_ALL: Final = {
 _CONTENT_POLICY: Final = (
     "default-src 'self'; object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
-_FOR_PAGES: Final = {
+_HTML_HEADERS: Final = {
     "Content-Security-Policy": _CONTENT_POLICY,
     "Cross-Origin-Opener-Policy": "same-origin",
     "Referrer-Policy": "same-origin",
@@ -41,12 +41,12 @@ _FOR_PAGES: Final = {
 
 
 def check_host(request: Request, names: Collection[str]) -> None:
-    """Raises HttpError where a request over loopback is meant for a name that is not among `names`; `*` allows all."""
+    """Raise HttpError if a loopback request names a host that is not in `names`. `*` allows any host."""
     host = request.headers.get("host")
-    if host is None or not is_loopback(request.address):  # only HTTP/1.0, which no browser speaks, does without
+    if host is None or not is_loopback(request.address):  # Only HTTP/1.0 may omit Host, and no browser uses it.
         return
     name = _name(host)
-    if not _is_known(name, names) and not _is_passed_on(request, host):
+    if not _is_known(name, names) and not _is_proxied(request, host):
         raise HttpError(
             421,
             f"this server does not go by the name {name!r}; ask for localhost, or add it to zkstore.adminNames",
@@ -54,15 +54,15 @@ def check_host(request: Request, names: Collection[str]) -> None:
 
 
 def unknown_name(request: Request, names: Collection[str]) -> str:
-    """The name by which a browser calls this server, if a foreign page may have made it mean this server; else "".
+    """Return the host name that a browser used if it could be the result of DNS rebinding, otherwise "".
 
-    Over TLS it cannot have: the certificate would not be for that name.
+    Rebinding is impossible over TLS, because the certificate would not match the name.
     """
     headers = request.headers
     origin = headers.get("origin", "")
     if request.is_secure or origin.startswith("https://") or not (origin or _is_browser(headers)):
         return ""
-    name = _name(_authority(origin) if origin else headers.get("host", "localhost"))  # a proxy may replace Host
+    name = _name(_authority(origin) if origin else headers.get("host", "localhost"))  # a proxy may rewrite Host
     return "" if _is_known(name, names) else name
 
 
@@ -70,21 +70,24 @@ def _is_known(name: str, names: Collection[str]) -> bool:
     return name in names or "*" in names or name == "localhost" or name.endswith(".localhost") or _is_address(name)
 
 
-def _is_passed_on(request: Request, host: str) -> bool:
-    """Whether the request certainly came through a proxy.
+def _is_proxied(request: Request, host: str) -> bool:
+    """Return whether the request certainly came through a proxy.
 
-    A rebinding page can forge X-Forwarded-For. It cannot send Via, and its Host has the port that it calls.
+    A rebinding page can forge X-Forwarded-For. But it cannot send Via, and its Host includes the port that it connects
+    to.
     """
     has_usual_port = ":" not in host and request.own_port not in (80, 443)
     return "via" in request.headers or (has_usual_port and locality.names_a_proxy(request.headers))
 
 
 def check_origin(request: Request, route: Route) -> None:
-    """Raises HttpError if the request comes, or might come, from a foreign page."""
+    """Raise HttpError if the request comes, or might come, from a page of another site."""
     headers = request.headers
     if "sec-fetch-site" in headers:
-        is_ours = headers["sec-fetch-site"] in _SAME or (route.is_safe and headers.get("sec-fetch-mode") == "navigate")
-    elif _OWN_SCRIPT in headers or route.takes_any_origin:
+        is_ours = headers["sec-fetch-site"] in _TRUSTED_FETCH_SITES or (
+            route.is_safe and headers.get("sec-fetch-mode") == "navigate"
+        )
+    elif _WEB_UI_HEADER in headers or route.takes_any_origin:
         is_ours = True
     elif "origin" in headers:
         is_ours = _is_own_address(headers["origin"], request)
@@ -93,7 +96,7 @@ def check_origin(request: Request, route: Route) -> None:
     elif "referer" in headers:
         is_ours = _is_own_address(headers["referer"], request)
     elif _is_browser(headers):
-        # Over plain HTTP a typed address looks the same as a picture on a page that hides its own.
+        # Over plain HTTP, a typed URL looks the same as an image request from a page that hides its referrer.
         raise HttpError(403, "this command changes the server; follow its link in the list of commands, or use curl")
     else:
         is_ours = True
@@ -112,27 +115,27 @@ def _is_browser(headers: Mapping[str, str]) -> bool:
 
 
 def protected(response: Response) -> Mapping[str, str]:
-    """The headers of a response, with those that keep browsers from being used against their users."""
-    pages = _FOR_PAGES if response.content_type == HTML else {}
-    return {**_FOR_ALL, **pages, **response.headers}
+    """Return the response's headers with the browser security headers added."""
+    pages = _HTML_HEADERS if response.content_type == HTML else {}
+    return {**_COMMON_HEADERS, **pages, **response.headers}
 
 
 def opener_policy(request: Request) -> str:
-    """The policy that cuts a foreign opener off from the page.
+    """Return the Cross-Origin-Opener-Policy for the web UI.
 
-    It costs the browser a new process, which takes as long as loading a small page. So it is not asked for if the user
-    navigated there directly.
+    Isolating the page from its opener costs the browser a new process, which takes as long as loading a small page. So
+    isolation is skipped when the user navigated here directly.
     """
-    return "unsafe-none" if request.headers.get("sec-fetch-site") in _SAME else "same-origin"
+    return "unsafe-none" if request.headers.get("sec-fetch-site") in _TRUSTED_FETCH_SITES else "same-origin"
 
 
 def content_policy(*, style: str, script: str) -> str:
-    """The content security policy of a page with one style and one script, which digests or a nonce name."""
+    """Return a Content-Security-Policy that allows one style and one script, each given as a digest or a nonce."""
     return f"{_CONTENT_POLICY}; style-src {style}; script-src {script}"
 
 
 def _authority(origin: str) -> str:
-    """Host and port of an origin, as the Host header has them; "null" is nobody's."""
+    """Return an origin's host and port in the format of the Host header, or "null", which matches no host."""
     try:
         return urlsplit(origin).netloc.lower() or "null"
     except ValueError:
@@ -140,7 +143,7 @@ def _authority(origin: str) -> str:
 
 
 def _name(host: str) -> str:
-    """A Host header without its port, and without the dot that ends a full name."""
+    """Return the host name of a Host header, without the port or a trailing dot."""
     if host.startswith("["):
         return host[1:].partition("]")[0]
     return host.partition(":")[0].rstrip(".").lower()

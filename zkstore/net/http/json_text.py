@@ -1,7 +1,7 @@
-"""JSON bodies, and JSON answers: of one piece, or of any length in pieces that are made while they are sent.
+"""Parses JSON request bodies, and builds JSON responses, either buffered or streamed.
 
-Users' text stays text, whatever it holds. A lone surrogate, Python's form of a byte that is not UTF-8, is written as an
-escape.
+Any string can be encoded. A lone surrogate, which is how Python represents a byte that is not UTF-8, is written as an
+escape sequence.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ _encode: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class Entries(NamedTuple):
-    """An object whose entries are taken one after the other."""
+    """A JSON object whose entries are produced lazily."""
 
     pairs: Iterable[tuple[str, object]]
 
 
 def parsed(body: bytes) -> Any:
-    """The value in a request's body. Raises ValueError."""
+    """Parse a request body. Raises ValueError."""
     try:
         return json.loads(body)
     except RecursionError:
@@ -34,12 +34,12 @@ def parsed(body: bytes) -> Any:
 
 
 def response(value: object, status: int = 200) -> Response:
-    """`value` as JSON, in one piece."""
+    """Return `value` as a buffered JSON response."""
     return Response(content=_text(value) + b"\n", content_type=JSON, status=status)
 
 
 def long_response(fields: Mapping[str, object], status: int, headers: Mapping[str, str]) -> Response:
-    """An object with these fields, a line each. Values that are iterators or `Entries` are written piece by piece."""
+    """Return a streamed JSON object, one field per line. Iterators and `Entries` are written item by item."""
     return Response(content=_fields(fields), content_type=JSON, status=status, headers=headers)
 
 

@@ -1,4 +1,4 @@
-"""The memory of HTTP requests: each borrows from the server's limit for its body, its work and its answer."""
+"""Memory accounting for HTTP requests: each borrows from the server's budget for its body, work and response."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ _FREE_BYTES: Final = 64 << 10  # Probes and small writes stay below this, so the
 
 
 class Lender(Protocol):
-    """`replica.connection_memory.ConnectionMemory`."""
+    """The server's memory budget, implemented by `replica.connection_memory.ConnectionMemory`."""
 
     def lend(self, size: int) -> bool:
-        """Whether there is so much memory. If so, it is taken until `take_back`."""
+        """Reserve `size` bytes until `take_back`, and return whether they were available."""
 
     def take_back(self, size: int) -> None:
-        """So much of what was lent is free again."""
+        """Release `size` reserved bytes."""
 
 
 @dataclass(slots=True)
 class _Loan:
     lender: Lender
-    asked_bytes: int = 0
+    needed_bytes: int = 0
     lent_bytes: int = 0
 
 
@@ -35,7 +35,7 @@ _loan: Final[ContextVar[_Loan | None]] = ContextVar("loan", default=None)
 
 @contextmanager
 def borrowing(lender: Lender | None) -> Iterator[None]:
-    """Around one request and its answer. Without a lender there is no limit."""
+    """Account for one request and its response. Without a lender, there is no limit."""
     loan = None if lender is None else _Loan(lender)
     token = _loan.set(loan)
     try:
@@ -47,17 +47,20 @@ def borrowing(lender: Lender | None) -> Iterator[None]:
 
 
 def borrow(size: int) -> None:
-    """The present request needs so much more until its answer is sent. Raises HttpError. Not for threads."""
+    """Reserve `size` more bytes until the current request's response is sent.
+
+    Raises HttpError if the memory is not available. Do not call this from a worker thread.
+    """
     loan = _loan.get()
     if loan is None:
         return
-    loan.asked_bytes += size
-    if loan.asked_bytes > _FREE_BYTES:
-        if not loan.lender.lend(loan.asked_bytes - loan.lent_bytes):
+    loan.needed_bytes += size
+    if loan.needed_bytes > _FREE_BYTES:
+        if not loan.lender.lend(loan.needed_bytes - loan.lent_bytes):
             raise HttpError(
                 503,
-                f"the server has no memory for this request, which needs {1 + (loan.asked_bytes >> 20)} MiB or more;"
+                f"the server has no memory for this request, which needs {1 + (loan.needed_bytes >> 20)} MiB or more;"
                 " try again later, ask for less at once, or raise memoryBytesMax",
                 {"Retry-After": "5"},
             )
-        loan.lent_bytes = loan.asked_bytes
+        loan.lent_bytes = loan.needed_bytes

@@ -1,4 +1,4 @@
-"""What a handler gets and what it gives: a `Request`, and a `Response` or an `HttpError` that holds one."""
+"""The types that HTTP handlers work with: `Request`, `Response` and `HttpError`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from zkstore.net.local_sockets import is_loopback
 from zkstore.net.locality import Locality, names_a_proxy
 
 Send = Callable[[bytes], Awaitable[None]]
-"""Takes a piece of an answer, and returns when there is room for the next one."""
+"""Sends one chunk of a response, and returns when the next one may be sent."""
 
 Producer = Callable[[Send], Awaitable[None]]
-"""Sends an answer piece by piece. It is cancelled when its client has gone or the server stops."""
+"""Streams a response. It is cancelled when the client disconnects or the server stops."""
 
 TEXT: Final = "text/plain; charset=utf-8"
 HTML: Final = "text/html; charset=utf-8"
@@ -26,19 +26,19 @@ _UNKNOWN_ADDRESS: Final = "0.0.0.0"
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request, as far as it was checked: the body is still to come.
+    """A request whose head has been validated. The body has not been read yet.
 
     Attributes:
-        path: without %XX and without the query; begins with a slash, and has no steps `.` and `..`.
-        rest: what follows the path of a route that ends with `*`.
+        path: percent-decoded and without the query. It starts with a slash, and has no `.` or `..` segments.
+        rest: the part of the path that a route's trailing `*` matched.
         query: the first value of each parameter.
-        headers: by their names in lower case; several of one name with commas between them.
-        body: what comes in, piece by piece. More than the route allows raises HttpError.
-        address: the other end's, without its port.
-        certificate: what the other end has shown and we trust, in DER.
-        port, own_port: those of the other end and of this one.
-        is_secure: it came over TLS.
-        locality: what the caller has proved about being on this machine.
+        headers: keyed by lower-case name. Repeated headers are joined with commas.
+        body: yields the body in chunks. It raises HttpError beyond the route's size limit.
+        address: the client's IP address.
+        certificate: the client's verified certificate, in DER.
+        port, own_port: the remote and the local port.
+        is_secure: whether the request came over TLS.
+        locality: whether the caller has proved that it is on this machine.
         unknown_name: see `guard.unknown_name`.
     """
 
@@ -57,39 +57,40 @@ class Request:
     unknown_name: str = ""
 
     async def read(self) -> bytes:
-        """The whole body."""
+        """Read the whole body."""
         return b"".join([piece async for piece in self.body])
 
     @property
     def is_local(self) -> bool:
-        """Whether the caller has proved to be on this machine."""
+        """Whether the caller has proved that it is on this machine."""
         return self.locality >= Locality.LOCAL
 
     @property
     def is_owners(self) -> bool:
-        """Whether the request has the server's token."""
+        """Whether the request carries the owner's token."""
         return self.locality is Locality.OWNER
 
     @property
     def acl_address(self) -> str:
-        """The address that ACLs of scheme `ip` see.
+        """The address that ACLs of the `ip` scheme are checked against.
 
-        A proxy's address would lend its rights to every caller behind it.
+        A possible proxy's address is hidden, because every caller behind the proxy would inherit its rights.
         """
         may_be_proxy = names_a_proxy(self.headers) or (is_loopback(self.address) and not self.is_local)
         return _UNKNOWN_ADDRESS if may_be_proxy else self.address
 
     def cookies(self, name: str) -> list[str]:
-        """The values of all cookies of that name.
+        """Return the values of all cookies with this name.
 
-        Browsers send a host's cookies to all its ports, so other programs' cookies stand between ours, in any form.
+        Browsers send a host's cookies to all its ports, so the header may also hold other programs' cookies, in any
+        format.
         Source: RFC 6265, 5.2 and 8.5.
         """
         pairs = (pair.partition("=") for pair in re.split("[;,]", self.headers.get("cookie", "")))
         return [value.strip() for key, _, value in pairs if key.strip() == name]
 
     def set_cookie(self, name: str, value: str, same_site: str = "Strict") -> Mapping[str, str]:
-        """The header that has the browser keep a secret until it is closed; an empty `value` deletes the cookie."""
+        """Return the header that sets an HttpOnly session cookie. An empty `value` deletes the cookie."""
         is_secure = self.is_secure or self.headers.get("x-forwarded-proto") == "https"
         more = ("; Secure" if is_secure else "") + ("" if value else "; Max-Age=0")
         return {"Set-Cookie": f"{name}={value}; Path=/; HttpOnly; SameSite={same_site}{more}"}
@@ -97,12 +98,13 @@ class Request:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Response:
-    """An answer.
+    """An HTTP response.
 
     Attributes:
-        content: all of it; or pieces that are made one after the other, so that a long answer holds nobody up; or a
-            function that sends it. An error on the way breaks the connection, so nobody takes a part for the whole.
-        is_endless: its producer goes on as long as the client listens. Cutting it off is its normal end.
+        content: the whole body, an iterator of chunks, or a function that streams it. Chunks are produced lazily, so a
+        large response does not block the server. An error while streaming breaks the connection, so a client cannot
+        mistake a partial body for a complete one.
+        is_endless: the producer runs for as long as the client listens, and cancellation is its normal end.
     """
 
     content: bytes | Iterator[bytes] | Producer = b""
@@ -116,7 +118,7 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class HttpError(Exception):
-    """A request that cannot be answered as asked; `text` says why, and what to do."""
+    """An HTTP error response. `text` explains what is wrong and how to fix it."""
 
     def __init__(self, status: int, text: str, headers: Mapping[str, str] | None = None) -> None:
         text = cut(text, MESSAGE_CHARACTERS_MAX)

@@ -1,4 +1,4 @@
-"""How the owner's token travels over HTTP: in a link, then in a cookie; or in the header `Authorization`."""
+"""Carries the owner's token over HTTP: in a link and then a cookie, or in the `Authorization` header."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from zkstore.net.http.messages import HttpError, Request, Response
 
 
 def is_followed(request: Request) -> bool:
-    """Whether the request opens such a link."""
+    """Return whether the request opens a link that contains a token."""
     return request.path == "/" and "token" in request.query
 
 
 def shown(request: Request) -> list[str]:
-    """What a request offers as the token."""
+    """Return the tokens that the request presents."""
     if is_followed(request):
         return [request.query["token"]]
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
@@ -21,24 +21,24 @@ def shown(request: Request) -> list[str]:
 
 
 def answer(request: Request) -> Response:
-    """Redirect the link to the page's address without the token, and set the token as a cookie. Raises HttpError."""
+    """Store the link's token in a cookie, and redirect to the web UI without it. Raises HttpError."""
     if not request.is_owners:
         raise HttpError(
             403,
             "this link is from before the server's last start, or you are not on the server's machine; `zkstore link`"
             " prints the current one, which also works through `ssh -L` and `kubectl port-forward`",
         )
-    # A strict cookie would not come back after a click in a log viewer. `guard` stops links that change something.
+    # A Strict cookie would not be sent after a click in a log viewer. `guard` blocks links that change state.
     cookie = request.set_cookie(_cookie(request), request.query["token"], same_site="Lax")
     return Response(status=303, headers={"Location": "/", **cookie})
 
 
 def forgetting(request: Request) -> Mapping[str, str]:
-    """The header that has the browser forget the token."""
+    """Return the header that deletes the token's cookie."""
     return request.set_cookie(_cookie(request), "")
 
 
 def _cookie(request: Request) -> str:
-    """The cookie's name. It has the port that the browser calls, as several servers may be forwarded to one machine."""
+    """Return the cookie's name. It includes the port, because several servers may be forwarded to one machine."""
     port = request.headers.get("host", "").rpartition(":")[2]
     return f"zkstore-owner-{port if port.isascii() and port.isdigit() else ''}"

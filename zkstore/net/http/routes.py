@@ -1,4 +1,4 @@
-"""Which handler answers a request: by its path, then by its method."""
+"""Maps a request to its handler, first by path and then by method."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from typing import Final, NamedTuple
 from zkstore.model.escaping import cut
 from zkstore.net.http.messages import Handler, HttpError, Request, Response
 
-_READING: Final = ("GET", "HEAD")
+_READ_METHODS: Final = ("GET", "HEAD")
 
 
 class Route(NamedTuple):
-    """What is asked for by `method` at `path`.
+    """The handler for one method and path, with its limits and security properties.
 
     Attributes:
-        method: GET stands for HEAD, too.
-        path: exactly this one; if it ends with `*`, all that begin so, of which the longest counts.
-        body_bytes_max: a longer request is refused.
-        changes: whether it changes something, as any method but GET may. Links and pictures on foreign pages cannot
-            reach it.
-        takes_any_host: it tells a stranger nothing but figures, so it answers whatever name it is asked by, and
-            however many other requests wait.
-        takes_any_origin: it is a file of zkstore's own, the same for everybody.
-        is_same_for_all: the handler need not know who asks, which can take milliseconds to find out.
-        is_stream: its answer is endless.
+        method: the HTTP method. GET also covers HEAD.
+        path: an exact path, or a prefix that ends with `*`. The longest matching prefix wins.
+        body_bytes_max: larger bodies are refused.
+        changes: the route changes state, as any method but GET is assumed to. Links and images on other sites cannot
+        reach it.
+        takes_any_host: the route reveals only metrics, so it is served under any host name and never queues behind
+        other requests.
+        takes_any_origin: the route serves a static file, so any origin may request it.
+        is_same_for_all: the handler does not need the caller's locality, which can take milliseconds to determine.
+        is_stream: the response is endless.
     """
 
     method: str
@@ -41,43 +41,43 @@ class Route(NamedTuple):
 
     @property
     def is_safe(self) -> bool:
-        """Whether a link on any page may lead to this route."""
+        """Whether a link on any site may lead to this route."""
         return self.method == "GET" and not self.changes
 
     async def answer(self, request: Request) -> Response:
-        """The handler's response to a request."""
+        """Call the handler, with `Request.rest` filled in."""
         rest = request.path[len(self.path) - 1 :] if self.path.endswith("*") else ""
         return await self.handler(replace(request, rest=rest))
 
 
-async def _tell(allowed: Iterable[str], _: Request) -> Response:
+async def _options(allowed: Iterable[str], _: Request) -> Response:
     return Response(headers={"Allow": ", ".join(allowed)})
 
 
 class Routes:
-    """All routes of a server; of two with the same method and path the last one counts."""
+    """A server's routing table. If two routes have the same method and path, the last one wins."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self._by_path: dict[str, dict[str, Route]] = {}
         for route in routes:
             self._by_path.setdefault(route.path, {})[route.method] = route
-        self._open = sorted((path for path in self._by_path if path.endswith("*")), key=len, reverse=True)
+        self._prefixes = sorted((path for path in self._by_path if path.endswith("*")), key=len, reverse=True)
 
     def find(self, method: str, path: str) -> Route:
-        """The route for a request. Raises HttpError: 404 if there is none, 405 if there is by other methods.
+        """Return the route for a request. Raises HttpError: 404 for an unknown path, 405 for an unsupported method.
 
-        OPTIONS, by which load balancers ask whether a server is there, is answered wherever there is something.
+        Every known path supports OPTIONS, which load balancers use as a health check.
         """
         by_method = self._by_path.get(path)
         if by_method is None:
-            pattern = next((each for each in self._open if path.startswith(each[:-1])), None)
+            pattern = next((each for each in self._prefixes if path.startswith(each[:-1])), None)
             if pattern is None:
                 raise HttpError(404, f"there is nothing at {cut(path)}")
             by_method = self._by_path[pattern]
-        route = by_method.get("GET" if method in _READING else method)
+        route = by_method.get("GET" if method in _READ_METHODS else method)
         if route is None:
-            allowed = sorted({*by_method, *(_READING if "GET" in by_method else ())})
+            allowed = sorted({*by_method, *(_READ_METHODS if "GET" in by_method else ())})
             if method == "OPTIONS":
-                return Route(method, path, partial(_tell, [*allowed, method]), takes_any_host=True)
+                return Route(method, path, partial(_options, [*allowed, method]), takes_any_host=True)
             raise HttpError(405, f"{cut(path)} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})
         return route

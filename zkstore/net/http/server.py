@@ -1,4 +1,4 @@
-"""The HTTP server: it accepts connections, and finds the route for each request."""
+"""The HTTP server: accepts connections, and dispatches each request to its route."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ logger = logging.getLogger(__name__)
 
 _ALERT_S: Final = 1.0
 _CONNECTIONS_MAX: Final = 256
-_LOOKS_MAX: Final = 2
-"""So many threads look for the process behind a connection at once."""
+_LOCALITY_THREADS_MAX: Final = 2
+"""The most threads that may search /proc at once for the process behind a connection."""
 
 _PAUSE_S: Final = 0.1
-_NOTHING_LEFT: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-_COMPLAIN_EVERY_MS: Final = 10_000
+_OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_LOG_INTERVAL_MS: Final = 10_000
 
 
 class HttpServer:
-    """Serves `routes`, and knows its owner by `token`; both may be exchanged at any time.
+    """Serves `routes`, and recognises the owner by `token`. Both may be replaced at any time.
 
-    `names` are what this server is called besides localhost. A listener that speaks TLS needs `certificates`. Once
-    `lender` is set, requests borrow their memory from it.
+    `names` are the server's host names besides localhost. TLS listeners need `certificates`. Once `lender` is set,
+    requests borrow their memory from it.
     """
 
     def __init__(
@@ -61,8 +61,8 @@ class HttpServer:
         self._certificates = certificates
         self._bounds = bounds or Bounds()
         self._slots = Slots(connections_max)
-        self._looks = trio.CapacityLimiter(_LOOKS_MAX)
-        self._complaints = Repetition(_COMPLAIN_EVERY_MS)
+        self._locality_threads = trio.CapacityLimiter(_LOCALITY_THREADS_MAX)
+        self._log_throttle = Repetition(_LOG_INTERVAL_MS)
 
     async def run(self, listeners: Sequence[Listener]) -> None:
         """Serve until cancelled, then close the listeners."""
@@ -76,13 +76,13 @@ class HttpServer:
                 try:
                     stream = await accepting.accept()
                 except OSError as error:
-                    if error.errno not in _NOTHING_LEFT:
+                    if error.errno not in _OUT_OF_RESOURCES:
                         raise
-                    if self._may_say(text := f"no HTTP connection can be accepted: {error.strerror}"):
+                    if self._should_log(text := f"cannot accept HTTP connections: {error.strerror}"):
                         logger.error("%s", text)
                     await trio.sleep(0 if self._slots.close_one() else _PAUSE_S)
                     continue
-                with ExitStack() as closing, suppress(OSError):  # The caller may be gone already.
+                with ExitStack() as closing, suppress(OSError):  # The client may have disconnected already.
                     closing.callback(stream.socket.close)
                     slot = await self._slots.take(unmapped(stream.socket.getpeername()[0]))
                     nursery.start_soon(self._serve, stream, listener.encryption, slot)
@@ -91,33 +91,33 @@ class HttpServer:
     async def _serve(self, stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
         try:
             with slot.scope:
-                await self._converse(stream, encryption, slot)
+                await self._serve_requests(stream, encryption, slot)
         except* (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as gone:
             logger.debug("an HTTP connection broke: %s", gone.exceptions[0])
         except* Exception as error:
-            # Nothing that ZooKeeper's clients rely on is at stake: it costs this connection alone.
-            if self._may_say(text := f"an answer over HTTP was cut off: {error.exceptions[0]!r}"):
+            # ZooKeeper clients do not depend on this server, so an unexpected error closes only this connection.
+            if self._should_log(text := f"an HTTP response was aborted: {error.exceptions[0]!r}"):
                 logger.exception("%s", text)
         finally:
             slot.close()
             await trio.aclose_forcefully(stream)
 
-    async def _converse(self, socket_stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
+    async def _serve_requests(self, socket_stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
         stream: trio.abc.Stream = socket_stream
         certificate = None
         is_open = encryption is not Encryption.TLS
-        if encryption is not Encryption.NONE and await self._says_hello(socket_stream):
+        if encryption is not Encryption.NONE and await self._starts_with_tls(socket_stream):
             assert self._certificates is not None, "TLS at a port without certificates"
             stream = secure = trio.SSLStream(
                 socket_stream, self._certificates.context, server_side=True, https_compatible=True
             )
-            with trio.move_on_after(self._bounds.idle_s) as greeting:
+            with trio.move_on_after(self._bounds.idle_s) as handshake:
                 try:
                     await secure.do_handshake()
                 except trio.BrokenResourceError:
                     await _send_alert(secure)
                     raise
-            if greeting.cancelled_caught:  # A browser may be asking its user for a certificate.
+            if handshake.cancelled_caught:  # A browser may be prompting its user for a certificate.
                 return
             certificate = secure.getpeercert(binary_form=True)
             is_open = True
@@ -129,16 +129,16 @@ class HttpServer:
         ).serve()
         await stream.aclose()
 
-    async def _says_hello(self, stream: trio.SocketStream) -> bool:
-        """Whether the first byte is that of TLS."""
+    async def _starts_with_tls(self, stream: trio.SocketStream) -> bool:
+        """Return whether the connection's first byte starts a TLS handshake."""
         with trio.move_on_after(self._bounds.idle_s):
             return await stream.socket.recv(1, socket.MSG_PEEK) == bytes([HELLO])
         return False
 
-    # --- answering --------------------------------------------------------------------------------
+    # --- responding -------------------------------------------------------------------------------
 
     def _find(self, request: Request) -> Route:
-        """Raises HttpError."""
+        """Return the request's route, after checking its host and origin. Raises HttpError."""
         route = self.routes.find(request.method, request.path)
         if not route.takes_any_host:
             guard.check_host(request, self._names)
@@ -149,7 +149,7 @@ class HttpServer:
         return self._find(request).body_bytes_max
 
     async def _respond(self, slot: Slot, request: Request) -> Response:
-        """Probes and local callers never wait for a turn. See `slots`."""
+        """Handle a request within the concurrency limits of `slots`. Probes and local callers never queue."""
         route = self._find(request)
         if not route.is_same_for_all:
             request = await self._with_caller(request)
@@ -162,7 +162,7 @@ class HttpServer:
         try:
             if route.is_stream:
                 slot.begin_stream(is_local=request.is_local)
-            response = await self._answer(route, request)
+            response = await self._dispatch(route, request)
             is_kept = is_kept or response.is_endless
         finally:
             if is_kept:
@@ -173,10 +173,12 @@ class HttpServer:
 
     async def _with_caller(self, request: Request) -> Request:
         shown, peer = owner_link.shown(request), (request.address, request.port)
-        proved = await locality.over_http(self.token, shown, request.headers, peer, request.own_port, self._looks)
+        proved = await locality.over_http(
+            self.token, shown, request.headers, peer, request.own_port, self._locality_threads
+        )
         return replace(request, locality=proved, unknown_name=guard.unknown_name(request, self._names))
 
-    async def _answer(self, route: Route, request: Request) -> Response:
+    async def _dispatch(self, route: Route, request: Request) -> Response:
         if owner_link.is_followed(request):
             return owner_link.answer(request)
         try:
@@ -184,16 +186,16 @@ class HttpServer:
         except HttpError:
             raise
         except Exception as error:
-            if self._may_say(text := f"{request.method} {route.path} cannot be answered: {error!r}"):
+            if self._should_log(text := f"{request.method} {route.path} failed: {error!r}"):
                 logger.exception("%s", text)
-            raise HttpError(500, "the server has failed to answer this request; its log says why") from error
+            raise HttpError(500, "internal server error; see the server's log") from error
 
-    def _may_say(self, text: str) -> bool:
-        """Whether to log a line now. Monitoring asks every few seconds, so repeated lines are held back."""
+    def _should_log(self, text: str) -> bool:
+        """Return whether to log this line now. Monitoring polls every few seconds, so repeats are suppressed."""
         now_ms = int(trio.current_time() * 1000)
-        for what, count in self._complaints.due(now_ms):
+        for what, count in self._log_throttle.due(now_ms):
             logger.error("%d more times: %s", count, what)
-        return self._complaints.may_say(text, now_ms)
+        return self._log_throttle.may_say(text, now_ms)
 
 
 async def _demand_tls(_: Request) -> Response:
@@ -201,7 +203,7 @@ async def _demand_tls(_: Request) -> Response:
 
 
 async def _send_alert(secure: trio.SSLStream[trio.SocketStream]) -> None:
-    """Tell the client why the handshake failed. OpenSSL has written the alert, but trio neither sends nor offers it."""
+    """Tell the client why the handshake failed. OpenSSL has written the alert, but trio does not send it."""
     plain = secure.transport_stream
     with trio.move_on_after(_ALERT_S):
         await plain.send_all(secure._outgoing.read())

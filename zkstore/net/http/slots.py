@@ -1,10 +1,11 @@
-"""The limit on an HTTP port's connections, and which connection makes room for a new one.
+"""Limits an HTTP port's connections, and chooses which one to evict for a new one.
 
-No connection is refused, because any could be a probe's or the owner's. Instead the port closes one that waits: for its
-client to shake hands, send or read, or for its turn. Strangers cannot keep all slots from waiting:
+No connection is refused, because it might be a probe's or the owner's. Instead, the port closes an idle one: a
+connection that is waiting for its client (to finish the handshake, send or read) or for its turn. Remote callers cannot
+keep every slot busy, because they are limited to:
 
-    a quarter of the slots   for strangers' requests that the server works on; further ones wait for their turn
-    a quarter                for strangers' streams; further ones are refused
+    a quarter of the slots   for requests in progress; further requests wait for a turn
+    another quarter          for streams; further streams are refused
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ import trio
 from zkstore.net.http.messages import HttpError
 
 _GRACE_S: Final = 0.02
-"""A connection that has waited less is not closed. Its request may be there already, and only not be read yet."""
+"""A connection idle for less than this is not evicted, because its request may have arrived but not been read yet."""
 
 
 class Slots:
-    """The slots of one port.
+    """The connection slots of one port.
 
     Attributes:
-        waiting: since when each has waited, the oldest first.
-        streaming: those that send an endless answer.
-        turns: how many more requests of strangers the server takes on.
+        waiting: the idle slots and when each became idle, oldest first.
+        streaming: the slots that are sending an endless response.
+        turns: limits how many requests of remote callers are in progress.
     """
 
     def __init__(self, count_max: int) -> None:
@@ -39,13 +40,13 @@ class Slots:
         self.turns = trio.Semaphore(self.quarter)
 
     async def take(self, address: str) -> Slot:
-        """A slot for a connection from `address`."""
+        """Return a slot for a connection from `address`, evicting an idle connection if necessary."""
         while len(self.taken) >= self._count_max and not self.close_one():
             await trio.sleep(_GRACE_S)
         return Slot(self, address)
 
     def close_one(self) -> bool:
-        """Close the connection that has waited longest, of the address with most waiting. False if there is none."""
+        """Evict the oldest idle connection of the address that has the most. Return False if none can be evicted."""
         if not self.waiting:
             return False
         [(address, _)] = Counter(slot.address for slot in self.waiting).most_common(1)
@@ -57,7 +58,7 @@ class Slots:
 
 
 class Slot:
-    """One connection's slot. The connection is served within `scope`."""
+    """One connection's slot. Closing the slot cancels `scope`, in which the connection is served."""
 
     def __init__(self, slots: Slots, address: str) -> None:
         self.address = address
@@ -74,39 +75,39 @@ class Slot:
         self.scope.cancel()
 
     def wait(self) -> None:
-        """From now on the connection waits for its client, and may have to make room."""
+        """Mark the connection as waiting for its client, which makes it eligible for eviction."""
         self.hold()
         self._slots.streaming.discard(self)
         if self in self._slots.taken:
             self._slots.waiting[self] = trio.current_time()
 
     def note_progress(self) -> None:
-        """The client has read something, so others have waited longer."""
+        """Restart the idle time, because the client has read something."""
         if self in self._slots.waiting:
             self.wait()
 
     def hold(self) -> None:
-        """From now on the connection keeps its slot, without using up a turn."""
+        """Protect the connection from eviction, and release its turn if it has one."""
         self._slots.waiting.pop(self, None)
         if self._has_turn:
             self._has_turn = False
             self._slots.turns.release()
 
     async def take_turn(self) -> None:
-        """Wait until the server takes on a stranger's request; then keep the slot."""
+        """Wait for a turn to process a remote caller's request, then protect the connection from eviction."""
         await self._slots.turns.acquire()
         self.hold()
         self._has_turn = True
 
     def begin_stream(self, *, is_local: bool) -> None:
-        """Count the connection as a stream. Local callers have another quarter. Raises HttpError."""
+        """Count the connection as a stream. Local callers get an extra quarter of the slots. Raises HttpError."""
         if len(self._slots.streaming) >= self._slots.quarter * (2 if is_local else 1):
             text = "the server has too many open streams; close some of its pages, or try again later"
             raise HttpError(503, text, {"Retry-After": "5"})
         self._slots.streaming.add(self)
 
     async def waiting_for(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        """The body of a stranger's request. While the next piece is missing, the turn is somebody else's."""
+        """Yield a remote caller's body, giving up the turn while waiting for each chunk."""
         while True:
             self.wait()
             piece = await anext(body, None)

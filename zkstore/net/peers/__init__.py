@@ -1,10 +1,13 @@
-"""The peer port: where the servers of an ensemble talk to each other.
+"""The peer port, which connects the servers of an ensemble.
 
-links           the port itself, with its settings and the events that it reports; read this first
-connection      one connection and its outbox, above `frames` and `tls`
-calls           makes connections of dialled and accepted sockets, and checks the callers' certificates
-introduction    a connection's first messages; `greeting` decides who is let in, `proof` checks the secret
-dials, gossip   dialling other servers, and the standing connections that carry votes
-snapshot_pump   sends a learner the whole tree
-log             complaints about peers, without repeating them at every attempt
+links             the port itself, with its settings and events; read this first
+connection        one connection and its send queue, built on `frames` and `tls`
+connector         wraps dialled and accepted sockets, and verifies the callers' certificates
+handshake         a connection's first messages
+admission         decides which servers are admitted
+authentication    proves knowledge of the ensemble's secret
+dialler           resolves and dials other servers
+gossip            the persistent connections that carry votes
+snapshot_sender   sends the whole tree to a learner
+log               rate-limited warnings about peers
 """

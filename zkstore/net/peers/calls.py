@@ -1,4 +1,4 @@
-"""Makes connections between servers, dialled (each in its own task) or accepted, with TLS where it is configured."""
+"""Sets up outgoing and incoming connections between servers, with TLS if it is configured."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ logger = logging.getLogger(__name__)
 _CANDIDATES_MAX: Final = 64
 _LOOK_UP_AGAIN_S: Final = 30.0
 _LOOK_UP_TIMEOUT_S: Final = 2.0
-_HOW_TO_GO_ON: Final = "or set ssl.quorum.clientHostnameVerification=false to accept any trusted certificate"
+_OPT_OUT_ADVICE: Final = "or set ssl.quorum.clientHostnameVerification=false to accept any trusted certificate"
 
 
 class Calls:
-    """Dials servers, and makes `PeerConnection` of connected sockets.
+    """Dials servers, and wraps connected sockets in a `PeerConnection`.
 
-    `gossip` knows how servers are dialled. `certificates` identify this server.
+    `gossip` provides each server's dialler. `certificates` identify this server.
 
     Attributes:
-        arrivals: how dials ended.
-        reach: logs which servers cannot be dialled.
-        shunned: servers that are not dialled.
-        nursery: where names are looked up in the background; the owner sets it.
+        arrivals: the results of finished dials.
+        reach: logs which servers are unreachable.
+        shunned: servers that must not be dialled.
+        nursery: runs background DNS lookups. The owner sets it.
     """
 
     def __init__(
@@ -54,13 +54,13 @@ class Calls:
         self.shunned: Collection[int] = frozenset()
         self.nursery: trio.Nursery | None = None
         self._gossip = gossip
-        self._vouching = Vouching(lambda server_id: gossip().member_dialler(server_id), self._look_up)
+        self._verifier = Vouching(lambda server_id: gossip().member_dialler(server_id), self._look_up)
         self._log = log
         self._certificates = certificates
         self._dials_tls = dials_tls
 
     async def dial_link(self, link: int, server_id: int) -> None:
-        """Dial once; `arrivals` has what came of it."""
+        """Dial once, and put the result in `arrivals`."""
         dialler = self._gossip().dialler(server_id)
         if dialler is None:
             self._log.complain(f"no link to server {server_id}: it is not a member of the ensemble")
@@ -69,7 +69,7 @@ class Calls:
             self.arrivals.put(server_id, link, await self.dial(server_id, dialler))
 
     async def dial(self, server_id: int, dialler: Dialler) -> Dialled | None:
-        """Dial once, and say in the log if that fails."""
+        """Dial once. On failure, log it and return None."""
         if server_id in self.shunned:
             return None
         try:
@@ -79,7 +79,7 @@ class Calls:
             return None
 
     def outgoing(self, dialled: Dialled, server_id: int, link: int | None, greeting: Greeting) -> PeerConnection:
-        """A connection that was dialled, for gossip where `link` is None, with its first words to be sent."""
+        """Wrap a dialled socket, and queue its Hello. `link` is None for a gossip connection."""
         tls = None
         if self._dials_tls:
             assert self._certificates is not None and self._certificates.dialling_context is not None, "no certificates"
@@ -95,7 +95,7 @@ class Calls:
     def incoming(
         self, accepted: socket.socket, where: Address, encryption: Encryption, greeting: Greeting
     ) -> PeerConnection:
-        """A connection that another server has dialled."""
+        """Wrap an accepted socket."""
         tls = None
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
@@ -106,29 +106,29 @@ class Calls:
         return connection
 
     def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
-        """Why the caller's certificate contradicts its introduction; empty if it fits or is not compared."""
+        """Return why the caller's certificate contradicts its Hello, or "" if it matches or is not checked."""
         names = connection.certificate_names
         if names is None or self._certificates is None or not self._certificates.checks_callers:
             return ""
-        return self._vouching.doubt(hello, names, connection.host, is_proved=is_proved)
+        return self._verifier.doubt(hello, names, connection.host, is_proved=is_proved)
 
     def _look_up(self, dialler: Dialler) -> None:
-        assert self.nursery is not None, "nobody runs this"
+        assert self.nursery is not None, "the peer port is not running"
         self.nursery.start_soon(dialler.look_up)
 
 
 class Vouching:
-    """Checks by the names in its certificate that a server that calls by TLS is the one it claims to be.
+    """Verifies that a connecting server's certificate matches the server id that it claims.
 
-    A member's certificate must be for a host of its server line, or for an address to which such a host resolves. So
-    only the lines and the look-ups of their names are trusted, as they are for dialling. There is no reverse look-up.
+    A member's certificate must match a host in its server.N line, or an address to which that host resolves. So, as for
+    dialling, only the configuration and forward DNS are trusted. There is no reverse lookup.
 
-    A server that is about to be added to the ensemble has no line here. The ensemble's secret vouches for it. Without a
-    secret, its certificate must be for the machine that it calls from: for that address, or for a host that the server
-    names and that resolves to it. Apache's servers judge every caller that way. It keeps out a stolen certificate, but
-    a client's certificate for the client's own machine passes if the servers' authority issued it.
+    A server that is about to join the ensemble has no line here. The ensemble's secret authenticates it. Without a
+    secret, its certificate must match the machine that it connects from: either that address, or a host that the server
+    names and that resolves to it. Apache's servers check every caller this way. It rejects a stolen certificate, but
+    accepts a client's certificate for the client's own machine if the servers' authority issued it.
 
-    `member_of` gives a member's dialler, and None for other servers; `look_up` has a dialler look up its names.
+    `member_of` returns a member's dialler, or None for other servers. `look_up` starts a dialler's DNS lookups.
     """
 
     def __init__(self, member_of: Callable[[int], Dialler | None], look_up: Callable[[Dialler], None]) -> None:
@@ -137,7 +137,10 @@ class Vouching:
         self._candidates: dict[int, tuple[float, Dialler]] = {}
 
     def doubt(self, hello: Hello, names: CertificateNames, calls_from: str, *, is_proved: bool) -> str:
-        """Why the certificate is not that server's; empty if it is. `is_proved`: it knows the ensemble's secret."""
+        """Return why the certificate is not the sender's, or "" if it is.
+
+        `is_proved` says whether the sender has proved that it knows the ensemble's secret.
+        """
         sender = hello.sender
         member = self._member_of(sender)
         if member is not None:
@@ -147,13 +150,13 @@ class Vouching:
             line = " or ".join(dict.fromkeys(wanted))
             return (
                 f"server {sender} shows a certificate for {names}, and its line says {line}: give it one that names "
-                f"that host, {_HOW_TO_GO_ON}"
+                f"that host, {_OPT_OUT_ADVICE}"
             )
         if is_proved or names.fit(calls_from):
             return ""
-        return self._doubt_candidate(hello, names, calls_from)
+        return self._non_member_mismatch(hello, names, calls_from)
 
-    def _doubt_candidate(self, hello: Hello, names: CertificateNames, calls_from: str) -> str:
+    def _non_member_mismatch(self, hello: Hello, names: CertificateNames, calls_from: str) -> str:
         sender = hello.sender
         now_s = time.monotonic()
         looked_up_s, candidate = self._candidates.get(sender, (0.0, None))
@@ -170,6 +173,6 @@ class Vouching:
                 return ""
         return (
             f"server {sender} has no server.N line here. It connects from {calls_from}, but its certificate is for "
-            f"{names}, which is not known to lead there. Give it a certificate for that address, or give all servers "
-            f"one secret (zkstore.ensembleSecret), {_HOW_TO_GO_ON}"
+            f"{names}, which is not known to resolve there. Give it a certificate for that address, or give all "
+            f"servers one secret (zkstore.ensembleSecret), {_OPT_OUT_ADVICE}"
         )

@@ -1,7 +1,7 @@
-"""One connection between two servers: bytes from its socket to messages, messages to bytes, TLS between them if spoken.
+"""One connection between two servers: framing, optional TLS, and a send queue.
 
-It never blocks, and never ends itself: the next `receive` reports any failure. So the owner handles every end in one
-place, whichever call ran into it.
+A connection never blocks and never closes itself. The next `receive` reports any failure, so the owner handles all
+failures in one place, whichever call hit them.
 """
 
 from __future__ import annotations
@@ -29,18 +29,19 @@ from zkstore.zab.membership import ClientAddress
 IN: Final = system.READABLE
 OUT: Final = system.WRITABLE
 
-_SEND_BYTES: Final = 1 << 18  # in one call; the system is asked whether it has sent most of it before there is more
+_SEND_BYTES: Final = 1 << 18  # bytes per send; the next send waits until the kernel has transmitted most of them
 _PROBES: Final = 3
 _RTO_MS_MAX: Final = 1_000
-_TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16  # sessions, of 9 bytes each: what overtakes has to be short
-_CONGESTED_BYTES: Final = limits.PEER_PART_BYTES_MAX  # once this much waits, heartbeats overtake
+# sessions per Pong, at 9 bytes each; an urgent message must be short
+_TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16
+_CONGESTED_BYTES: Final = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
 
 
 class Outbox:
-    """The frames that wait to be sent to one server.
+    """The queue of frames to send to one server.
 
-    Only Ping and Pong overtake, because they say nothing about other messages. The rest keep their order: a Commit
-    before its Propose, or a NewLeader before the end of the history, would be false.
+    Only Ping and Pong may skip the queue, because they do not depend on other messages. The rest must stay in order: a
+    Commit before its Propose, or a NewLeader before the end of the history, would be wrong.
     """
 
     __slots__ = ("_ordered", "_urgent", "unsent_bytes")
@@ -51,7 +52,7 @@ class Outbox:
         self._urgent: deque[bytes] = deque()
 
     def put(self, body: bytes) -> None:
-        """Queue a message after all others."""
+        """Append a message to the queue."""
         for frame in frames_of(body):
             self._ordered.append(frame)
             self.unsent_bytes += len(frame)
@@ -63,7 +64,7 @@ class Outbox:
         self.unsent_bytes += len(frame)
 
     def take(self, bytes_wanted: int) -> bytes:
-        """What goes next: whole frames until they are `bytes_wanted` or more; b"" if nothing waits."""
+        """Dequeue whole frames until they total at least `bytes_wanted`. Return b"" if the queue is empty."""
         if self.unsent_bytes <= bytes_wanted:
             taken = [*self._urgent, *self._ordered]
             self._urgent.clear()
@@ -87,34 +88,34 @@ class Outbox:
 
 
 class ConnectionStage(Enum):
-    """How far a connection has come."""
+    """The lifecycle of a peer connection."""
 
-    GREETING = "greeting"  # the other side's introduction or proof has not arrived yet
+    GREETING = "greeting"  # the other side's first frame or proof has not arrived yet
     OPEN = "open"
-    ENDING = "ending"  # the last messages are on their way; further input is discarded
+    ENDING = "ending"  # the last messages are being sent; further input is discarded
 
 
-_ENDING: Final = ConnectionStage.ENDING  # Python 3.11 is slow to find an enum's members.
+_ENDING: Final = ConnectionStage.ENDING  # Looking up an enum member is slow.
 
 
 class PeerGoneError(Exception):
-    """The other side has closed, or the connection was lost; the text says which. Never leaves the room."""
+    """The other side closed the connection, or it was lost. This error never leaves the package."""
 
 
 class PeerConnection:
-    """A connected, non-blocking socket with its queue.
+    """A connected, non-blocking socket and its send queue.
 
     Attributes:
-        purpose: GOSSIP or LINK of `frames`; "" until the dialling side has said so.
-        server_id: the server that was dialled; on an accepted connection the caller, or -1 until it has proved its id.
-        introduction: how far that has come, until it is open.
-        link: the number that the owner knows it by, if it is a link.
-        where: the other end's address, for the log.
-        deadline_s: when it is closed unless it got further; None for no end.
-        reason: why it is about to end; None if nothing is known of that.
-        interest: the events that the socket is registered for.
-        is_paused: nothing is received.
-        has_room: set when the queue has shrunk, if a task waits for that.
+        purpose: `frames.GOSSIP` or `frames.LINK`, or "" until the dialling side has announced it.
+        server_id: the other server's id. On an accepted connection, it is -1 until the caller is admitted.
+        handshake: the handshake in progress, or None once the connection is open.
+        link: the number by which the owner knows this connection, if it is a link.
+        where: the remote address, for the log.
+        deadline_s: when the connection is closed unless it makes progress, or None for no deadline.
+        reason: why the connection has failed, or None.
+        interest: the poller events that the socket is registered for.
+        is_paused: receiving is suspended.
+        has_room: the event to set when the queue has shrunk, if a task is waiting for that.
     """
 
     __slots__ = (
@@ -169,19 +170,19 @@ class PeerConnection:
         self._votes_since_s = 0.0
 
     def start(self) -> None:
-        """Begin TLS, if the connection has it; the side that has dialled speaks first."""
+        """Start the TLS handshake, if the connection uses TLS. The dialling side sends first."""
         if self._tls is not None:
             self._tls.start()
 
     @property
     def certificate_names(self) -> CertificateNames | None:
-        """What the other side's certificate is for; None where no TLS is spoken."""
+        """The names in the other side's certificate, or None without TLS."""
         return None if self._tls is None else self._tls.names
 
     # --- receiving ------------------------------------------------------------------------------
 
     def receive(self) -> Iterable[bytes]:
-        """The messages that one read completes. Raises PeerGoneError and ProtocolError, also between two of them."""
+        """Read once, and return complete messages. Raises PeerGoneError or ProtocolError, even during iteration."""
         if self.reason is not None:
             raise PeerGoneError(self.reason)
         try:
@@ -199,20 +200,20 @@ class PeerConnection:
             self.may_be_plain = False
             if data[0] != HELLO:
                 self._tls = None
-        return self.reader.read(data) if self._tls is None else self._unseal(self._tls, data)
+        return self.reader.read(data) if self._tls is None else self._decrypt(self._tls, data)
 
-    def _unseal(self, tls: PeerTls, data: bytes) -> Iterator[bytes]:
+    def _decrypt(self, tls: PeerTls, data: bytes) -> Iterator[bytes]:
         yield from self.reader.read(tls.unseal(data))
         if tls.is_closed:
             raise PeerGoneError("the other side has closed it")
 
     def discard(self) -> None:
-        """Read what has arrived, and throw it away."""
+        """Read and discard pending input."""
         with suppress(OSError):
             self.socket.recv(_SEND_BYTES)
 
     def count_vote(self, now_s: float) -> None:
-        """Count a vote. Raises ProtocolError if votes come too fast."""
+        """Count a vote. Raises ProtocolError if votes exceed the rate limit."""
         if now_s - self._votes_since_s >= 1:
             self._votes, self._votes_since_s = 0, now_s
         self._votes += 1
@@ -222,16 +223,16 @@ class PeerConnection:
     # --- sending --------------------------------------------------------------------------------
 
     def queue(self, message: LinkMessage) -> None:
-        """Queue a message for `flush`. A Ping or Pong goes before what waits, if much waits.
+        """Queue a message for `flush`. A Ping or Pong skips the queue if the connection is congested.
 
-        Such a Ping cannot say how far to commit, for the learner may not have got there: it says 0, and a Commit says
-        the rest at the place that it left.
+        Such a Ping cannot carry the commit point, because the learner may not have those proposals yet. It carries 0
+        instead, and a Commit takes its place in the queue.
         """
         if self.reason is not None:
             return
         if type(message) not in (Ping, Pong) or self.outbox.unsent_bytes <= _CONGESTED_BYTES:
             if self.unsent_bytes > limits.PEER_UNSENT_BYTES_MAX + self._longest_bytes:
-                self.fail(f"{self.unsent_bytes} bytes wait to be sent, and the other side does not read")
+                self.fail(f"{self.unsent_bytes} bytes are queued, and the other side is not reading")
                 return
             body = message_codec.encode(message)
             if len(body) > self._longest_bytes:
@@ -242,21 +243,21 @@ class PeerConnection:
             if message.committed_zxid:
                 self.outbox.put(message_codec.encode(Commit(COMMIT, message.committed_zxid)))
         else:
-            assert isinstance(message, Pong), "nothing else overtakes"
+            assert isinstance(message, Pong), "only Ping and Pong skip the queue"
             for at in range(0, len(message.touched) or 1, _TOUCHED_MAX):
                 part = message._replace(touched=message.touched[at : at + _TOUCHED_MAX])
                 self.outbox.put_first(message_codec.encode(part))
 
     @property
     def unsent_bytes(self) -> int:
-        """What waits here; the system may hold some more."""
+        """The bytes queued here, excluding those in the kernel's buffer."""
         return self.outbox.unsent_bytes + len(self._unsent)
 
     def flush(self) -> int:
-        """Send what the system takes, and return the events to wait for next. Errors show in `receive`."""
+        """Send as much as the socket accepts, and return the poller events to wait for. `receive` reports errors."""
         outbox, tls = self.outbox, self._tls
         while self._unsent or outbox.unsent_bytes or tls is not None:
-            unsent = self._unsent or (outbox.take(_SEND_BYTES) if tls is None else self._seal(tls))
+            unsent = self._unsent or (outbox.take(_SEND_BYTES) if tls is None else self._encrypt(tls))
             if not unsent:
                 break
             try:
@@ -265,7 +266,7 @@ class PeerConnection:
             except BlockingIOError:
                 sent = 0
             except OSError:
-                # `receive` gets the same error from the system; here it only means that nothing more can be sent.
+                # `receive` will get the same error and report it. Here it only means that nothing more can be sent.
                 outbox.clear()
                 sent = len(unsent)
             self._unsent = memoryview(unsent)[sent:] if sent < len(unsent) else b""
@@ -278,7 +279,7 @@ class PeerConnection:
             self._shut(socket.SHUT_WR)
         return 0 if self.is_paused else IN
 
-    def _seal(self, tls: PeerTls) -> bytes:
+    def _encrypt(self, tls: PeerTls) -> bytes:
         if not tls.is_established:
             return tls.outgoing()
         try:
@@ -291,11 +292,11 @@ class PeerConnection:
 
     @property
     def is_over(self) -> bool:
-        """Whether nothing more is to be taken from it."""
+        """Whether the connection will deliver no more messages."""
         return self.stage is _ENDING or self.reason is not None or self.socket.fileno() < 0
 
     def fail(self, reason: str) -> None:
-        """Let it end at once, for that reason: the next `receive` finds it closed."""
+        """Fail the connection immediately. The next `receive` reports `reason`."""
         self.reason = self.reason or reason
         self.is_paused = False
         self.outbox.clear()
@@ -303,25 +304,25 @@ class PeerConnection:
         self._shut(socket.SHUT_RDWR)
 
     def end(self, deadline_s: float) -> None:
-        """Send what waits, then shut the sending side. Closing at once could destroy the last messages on their way."""
+        """Send what is queued, then shut down the sending side. Closing immediately could lose messages in flight."""
         self.stage = _ENDING
         self.is_paused = False
         self.deadline_s = deadline_s
         self.flush()
 
     def _shut(self, how: int) -> None:
-        with suppress(OSError):  # It is lost already.
+        with suppress(OSError):  # The connection is already lost.
             self.socket.shutdown(how)
 
 
 def tune(connected: socket.socket, silence_timeout_ms: int) -> None:
-    """Send at once, buffer little, and find a dead machine without the help of heartbeats."""
+    """Set the socket options for low latency, a small send buffer, and detecting a dead peer without heartbeats."""
     connected.setblocking(False)
-    with suppress(OSError):  # It is lost already.
+    with suppress(OSError):  # The connection is already lost.
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    system.limit_unsent(connected, _SEND_BYTES)  # Nothing can overtake what waits in the system.
-    # What a network lost while it was interrupted is sent again within a second of its coming back. Without this the
-    # pauses double, and an election waits as long again as the interruption took.
+    system.limit_unsent(connected, _SEND_BYTES)  # Urgent messages cannot overtake bytes in the kernel's buffer.
+    # Retransmit within a second after the network recovers. Otherwise the retransmission timeout keeps doubling, and an
+    # election is delayed for as long again as the outage lasted.
     system.limit_retransmission(connected, pause_ms=_RTO_MS_MAX, timeout_ms=silence_timeout_ms)
     idle_s = silence_timeout_ms // 2000
     system.keep_alive(connected, idle_s=max(1, idle_s), interval_s=max(1, idle_s // _PROBES), probes=_PROBES)

@@ -1,8 +1,8 @@
-"""Dials other servers, each in its own task, so that a silent one does not delay the rest.
+"""Resolves and dials other servers, each in its own task, so that an unresponsive one does not delay the rest.
 
-Every dial resolves the name again, because machines move. At most two threads do that for one server, so that a hanging
-name server does not block other dials. All of a server's addresses are tried, each a moment after the one before or as
-soon as that has failed, and the first that answers wins.
+Every dial resolves the name again, because addresses change. Each server gets at most two lookup threads, so that a
+hanging DNS server does not block other dials. A server's addresses are tried in a staggered race: each attempt starts
+shortly after the previous one, or as soon as that fails, and the first to connect wins.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from zkstore.zab.membership import ClientAddress
 from zkstore.zones import numbered
 
 Address: TypeAlias = tuple[str, int]
-"""Host name or address, and port."""
+"""A host name or IP address, and a port."""
 
-_NEXT_ADDRESS_AFTER_S: Final = 0.25  # as RFC 8305 has it
+_NEXT_ADDRESS_AFTER_S: Final = 0.25  # the delay that RFC 8305 recommends
 _LOOKUPS_MAX: Final = 2
 _PAUSE_S_MIN: Final = 0.05
 _PAUSE_S_MAX: Final = 2.0
 
 SocketAddress: TypeAlias = tuple[int, tuple[Any, ...]]
-"""Family, and what the system connects to."""
+"""An address family, and a socket address in that family's format."""
 
 Connect: TypeAlias = Callable[[SocketAddress], Awaitable[socket.socket]]
 """Opens a connection. Raises OSError."""
 
 
 class Dialled(NamedTuple):
-    """A connected socket, the address it leads to, and the host by the name it was dialled by."""
+    """A connected socket, its remote address, and the host name that was dialled."""
 
     socket: socket.socket
     where: Address
@@ -44,7 +44,7 @@ class Dialled(NamedTuple):
 
 
 async def connect(address: SocketAddress) -> socket.socket:
-    """A connected, non-blocking socket. Raises OSError."""
+    """Return a connected, non-blocking socket. Raises OSError."""
     family, where = address
     connecting = trio.socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -57,10 +57,10 @@ async def connect(address: SocketAddress) -> socket.socket:
 
 
 class Dialler:
-    """Dials one server, at one or more addresses; `timeout_s` holds for all of one dial.
+    """Dials one server at one or more addresses. `timeout_s` limits a whole dial.
 
     Attributes:
-        leads_to: the addresses that each host name had when it was last looked up.
+        resolved: the addresses that each host name resolved to in its last lookup.
     """
 
     def __init__(self, addresses: Sequence[Address], timeout_s: float, connect: Connect = connect) -> None:
@@ -72,11 +72,11 @@ class Dialler:
 
     @property
     def text(self) -> str:
-        """Where it dials, for the log."""
+        """The dialled addresses, for the log."""
         return " or ".join(str(ClientAddress(*address)) for address in self.addresses) or "no known address"
 
     async def dial(self) -> Dialled:
-        """Raises OSError, with the reasons of all addresses."""
+        """Connect to the first address that responds. Raises OSError, with the error of each address."""
         if not self.addresses:
             raise OSError("its server.N line has no address, and it has not connected to this server yet")
         race = _Race()
@@ -85,45 +85,45 @@ class Dialler:
                 race.nursery = nursery
                 for number, address in enumerate(self.addresses):
                     nursery.start_soon(self._look_up_and_try, race, number, address)
-        while len(race.won) > 1:  # Two may arrive at the same moment.
+        while len(race.won) > 1:  # Two attempts may succeed at the same time.
             race.won.pop().socket.close()
         if race.won:
             return race.won[0]
         if limit.cancelled_caught:
-            race.complaints.append(f"no answer within {self._timeout_s:g} s")
-        raise OSError("; ".join(dict.fromkeys(race.complaints)))
+            race.errors.append(f"no answer within {self._timeout_s:g} s")
+        raise OSError("; ".join(dict.fromkeys(race.errors)))
 
     async def _look_up_and_try(self, race: _Race, number: int, address: Address) -> None:
         host, port = address
         try:
             resolved = await self._look_up(host, port)
         except OSError as error:
-            race.lose(f"{host}: {reason(error)}")
+            race.fail(f"{host}: {reason(error)}")
             return
         for later, target in enumerate(resolved, number):
             race.nursery.start_soon(self._try, race, host, target, later)
 
     async def _try(self, race: _Race, host: str, target: SocketAddress, place: int) -> None:
         with trio.move_on_after(place * _NEXT_ADDRESS_AFTER_S):
-            while len(race.complaints) < place:
-                await race.next_loss.wait()
+            while len(race.errors) < place:
+                await race.next_failure.wait()
         try:
             connected = await self._connect(target)
         except OSError as error:
-            race.lose(reason(error))
+            race.fail(reason(error))
             return
         race.won.append(Dialled(connected, (target[1][0], target[1][1]), host))
         race.nursery.cancel_scope.cancel()
 
     async def look_up(self) -> None:
-        """Resolve the names into `leads_to`, without dialling."""
+        """Resolve the host names into `resolved`, without dialling."""
         with trio.move_on_after(self._timeout_s):
             for host, port in self.addresses:
                 with suppress(OSError):
                     await self._look_up(host, port)
 
     async def _look_up(self, host: str, port: int) -> list[SocketAddress]:
-        """In the system's order of preference. Raises OSError."""
+        """Resolve one host, in the system's order of preference. Raises OSError."""
         try:
             resolved = socket_addresses(host, port, socket.AI_NUMERICHOST)
         except OSError:
@@ -135,39 +135,42 @@ class Dialler:
 
 
 class _Race:
-    """One dial: the attempts under way, the winner, and the errors of the others."""
+    """The state of one dial: the attempts in flight, the winner, and the errors of the others."""
 
     def __init__(self) -> None:
         self.nursery: trio.Nursery
         self.won: list[Dialled] = []
-        self.complaints: list[str] = []
-        self.next_loss = trio.Event()
+        self.errors: list[str] = []
+        self.next_failure = trio.Event()
 
-    def lose(self, complaint: str) -> None:
-        """One address has failed, so the next one need not wait."""
-        self.complaints.append(complaint)
-        self.next_loss.set()
-        self.next_loss = trio.Event()
+    def fail(self, message: str) -> None:
+        """Record a failed attempt, which lets the next one start immediately."""
+        self.errors.append(message)
+        self.next_failure.set()
+        self.next_failure = trio.Event()
 
 
 def socket_addresses(host: str, port: int, flags: int = 0) -> list[SocketAddress]:
-    """Where a host is, in the system's order of preference. Raises OSError."""
+    """Resolve a host, in the system's order of preference. Raises OSError."""
     try:
         resolved = socket.getaddrinfo(numbered(host), port, type=socket.SOCK_STREAM, flags=flags)
-    except UnicodeError as error:  # Labels that are empty or too long for the domain name system.
+    except UnicodeError as error:  # The name has an empty or overlong label.
         raise OSError(str(error)) from None
     return list(dict.fromkeys((entry[0], entry[4]) for entry in resolved))
 
 
 def reason(error: OSError) -> str:
-    """The system's text for an error, without the address that libraries add: the log names it already."""
+    """Return the system's message for an error, without the address that libraries add. The log already names it."""
     if error.errno is not None and not isinstance(error, socket.gaierror):
         return os.strerror(error.errno).lower()
     return (error.strerror or str(error)).lower()
 
 
 class DialEnds:
-    """How dials ended, for a loop that waits for descriptors: server, link or None for gossip, connection or None."""
+    """A queue of dial results that wakes a poller.
+
+    Each result is the server id, the link number (None for gossip), and the connection (None on failure).
+    """
 
     def __init__(self) -> None:
         self._wakeup = system.Wakeup()
@@ -180,13 +183,13 @@ class DialEnds:
         self._wakeup.set()
 
     def take(self) -> list[tuple[int, int | None, Dialled | None]]:
-        """The results of all dials that ended since the last call."""
+        """Return the results that were added since the last call."""
         self._wakeup.clear()
         arrived, self._arrived = self._arrived, []
         return arrived
 
     def close(self) -> None:
-        """Close the connections that have been made and not taken."""
+        """Close the queue, and any connections that were not taken."""
         for _, _, dialled in self.take():
             if dialled is not None:
                 dialled.socket.close()
@@ -194,9 +197,9 @@ class DialEnds:
 
 
 class Backoff:
-    """The pause before the next dial; it doubles from 50 ms to 2 s.
+    """Exponential backoff between dials, from 50 ms to 2 s.
 
-    It varies at random by a quarter, so that servers that start together do not dial each other in step.
+    A jitter of 25% keeps servers that start together from dialling each other in lockstep.
     """
 
     def __init__(self, chance: random.Random) -> None:
@@ -204,11 +207,11 @@ class Backoff:
         self._next_s = _PAUSE_S_MIN
 
     def reset(self) -> None:
-        """Start again with the shortest pause: a dial has succeeded."""
+        """Return to the shortest delay, after a successful dial."""
         self._next_s = _PAUSE_S_MIN
 
     def next_s(self) -> float:
-        """The next pause in seconds; it doubles with every call, up to the limit."""
+        """Return the next delay in seconds. It doubles with every call, up to the limit."""
         pause_s = self._next_s
         self._next_s = min(pause_s * 2, _PAUSE_S_MAX)
         return pause_s * self._chance.uniform(0.75, 1.25)

@@ -1,17 +1,18 @@
-"""How messages between servers lie in the stream: frames, and the introductions with which a connection begins.
+"""The wire format between servers: frames, and the handshake messages that open a connection.
 
-    frame    = word, 4 bytes big-endian: the kind in the highest byte, the length of what follows in the others; body
-    kinds    0 a whole message · 1 a part, more follows · 2 the last part · 3 a whole message that may overtake
+    frame    a 4-byte big-endian header (the kind in the top byte, the body's length in the other three), then the body
+    kinds    0 whole message · 1 part, more follow · 2 last part · 3 urgent whole message
 
-A message longer than `PEER_PART_BYTES_MAX` travels in parts, one after the other; only messages of kind 3 come
-between them. No kind is 0x16, the first byte of TLS, so that the first byte of a connection tells what is spoken.
+A message longer than `PEER_PART_BYTES_MAX` is sent in consecutive parts, and only urgent messages may come between
+them. No kind is 0x16, the first byte of TLS, so a connection's first byte identifies the protocol.
 
-The first frame of the dialling side is a `Hello`, that of the other side an `Answer`. Both are msgpack arrays that open
-with the same two fields whatever the version, so that a version can always be refused by name: it is the least that the
-sender speaks, and the most stands in its `fields`. Any further information goes into these fields by name, and a server
-skips names that it does not know. The first servers of version 5 know no fields: they take the first four of a Hello's
-addresses and no notice of what comes next, so that is where the fields are; and an Answer has some only for a server
-that has sent some. What follows, where servers have a secret, are `fields` alone (see `proof`).
+The dialling side's first frame is a `Hello`, and the other side's is a `HelloReply`. In every version, both are msgpack
+arrays that start with the magic string and the sender's lowest version, so that a refusal can always name the version.
+The highest version and all other extensions go into the map `fields`, and a server ignores unknown keys.
+
+The earliest servers of version 5 do not know `fields`. They read the first four of a Hello's addresses and ignore the
+rest, so the map follows the fourth address. A HelloReply has `fields` only if the Hello had them. If the ensemble has a
+secret, the remaining handshake frames consist only of `fields` (see `authentication`).
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ from zkstore.net.tls_channel import HELLO
 from zkstore.wire.messages import ENSEMBLE_ID_BYTES
 from zkstore.wire.versions import SPOKEN, Versions
 
-_WORD: Final = Struct(">I")
-_WORD_BYTES: Final = _WORD.size
+_HEADER: Final = Struct(">I")
+_HEADER_BYTES: Final = _HEADER.size
 _LENGTH_BITS: Final = 24
 _LENGTH_MASK: Final = (1 << _LENGTH_BITS) - 1
 
@@ -40,23 +41,23 @@ _ID_MAX: Final = (1 << 63) - 1
 
 GOSSIP: Final = "gossip"
 LINK: Final = "link"
-"""What a connection is for: votes, one of a pair for each direction; or a learner's link to its leader."""
+"""A connection's purpose: carrying votes (one connection per direction), or linking a learner to its leader."""
 
 _MOST: Final = "most"
 _PURPOSES: Final = (GOSSIP, LINK)
 _PORT_MAX: Final = 0xFFFF
 ADDRESSES_MAX: Final = 4
-"""An introduction has to stay short, so it names at most this many of the server's addresses."""
+"""A Hello must stay short, so it lists at most this many of the server's addresses."""
 
-_NOWHERE: Final = ("nowhere.invalid", 1)
-"""Fills up the addresses of a server that has none to name, before its fields."""
+_PADDING_ADDRESS: Final = ("nowhere.invalid", 1)
+"""Pads the address list before `fields`, for a server that has no address to list."""
 
 
 def frames_of(body: bytes) -> list[bytes]:
-    """The frames of one message; at least one byte long."""
+    """Split a non-empty message into frames."""
     size = limits.PEER_PART_BYTES_MAX
     if len(body) <= size:
-        return [_WORD.pack(len(body)) + body]
+        return [_HEADER.pack(len(body)) + body]
     view = memoryview(body)
     frames = [_frame(_PART, view[at : at + size]) for at in range(0, len(body) - size, size)]
     frames.append(_frame(_LAST, view[len(frames) * size :]))
@@ -64,19 +65,19 @@ def frames_of(body: bytes) -> list[bytes]:
 
 
 def urgent_frame(body: bytes) -> bytes:
-    """The frame of a message that may stand between the parts of another; short, for it travels whole."""
-    assert len(body) <= limits.PEER_PART_BYTES_MAX, "what overtakes is short"
+    """Frame a message that may be sent between the parts of another. It must fit in one frame."""
+    assert len(body) <= limits.PEER_PART_BYTES_MAX, "an urgent message must fit in one frame"
     return _frame(_URGENT, body)
 
 
 def _frame(kind: int, body: bytes | memoryview) -> bytes:
-    return b"".join((_WORD.pack(kind << _LENGTH_BITS | len(body)), body))
+    return b"".join((_HEADER.pack(kind << _LENGTH_BITS | len(body)), body))
 
 
 class FrameReader:
-    """Makes messages of the bytes that arrive. Holds less than one frame, and the parts of one message.
+    """Reassembles messages from received bytes. It buffers less than one frame, plus the parts of one message.
 
-    `message_bytes_max` may be changed at any time, and then counts from the next message.
+    `message_bytes_max` may be changed at any time, and applies from the next message.
     """
 
     __slots__ = ("_part_bytes", "_parts", "_rest", "message_bytes_max")
@@ -89,31 +90,32 @@ class FrameReader:
 
     @property
     def held_bytes(self) -> int:
-        """What is kept of a message that is not complete."""
+        """The bytes buffered for an incomplete message."""
         return len(self._rest) + self._part_bytes
 
     def read(self, data: bytes) -> Iterable[bytes]:
-        """Every message that `data` completes, in order. Raises ProtocolError; after that, nothing more is read.
+        """Return the messages that `data` completes, in order. Raises ProtocolError, after which the reader is
+        unusable.
 
-        To be exhausted before the next call, or not at all.
+        Exhaust the result before the next call.
         """
-        size = len(data) - _WORD_BYTES
+        size = len(data) - _HEADER_BYTES
         is_short = 0 < size <= limits.PEER_PART_BYTES_MAX and size <= self.message_bytes_max
-        if is_short and not (self._rest or self._parts) and _WORD.unpack_from(data)[0] == size:
-            return (data[_WORD_BYTES:],)  # one whole message, as from a server that waits for each answer
+        if is_short and not (self._rest or self._parts) and _HEADER.unpack_from(data)[0] == size:
+            return (data[_HEADER_BYTES:],)  # fast path: exactly one whole message
         return self._read_all(data)
 
     def _read_all(self, data: bytes) -> Iterator[bytes]:
         if self._rest:
             data = self._rest + data
         at, end = 0, len(data)
-        while end - at >= _WORD_BYTES:
-            (word,) = _WORD.unpack_from(data, at)
-            kind, size = word >> _LENGTH_BITS, word & _LENGTH_MASK
+        while end - at >= _HEADER_BYTES:
+            (header,) = _HEADER.unpack_from(data, at)
+            kind, size = header >> _LENGTH_BITS, header & _LENGTH_MASK
             self._check(kind, size)
-            if end - at - _WORD_BYTES < size:
+            if end - at - _HEADER_BYTES < size:
                 break
-            at += _WORD_BYTES + size
+            at += _HEADER_BYTES + size
             body = data[at - size : at]
             if kind in (_PART, _LAST):
                 self._parts.append(body)
@@ -142,16 +144,17 @@ class FrameReader:
             raise ProtocolError(f"a message of more than {self.message_bytes_max} bytes")
 
 
-# --- introductions --------------------------------------------------------------------------------
+# --- handshake messages ---------------------------------------------------------------------------
 
 
 class Hello(NamedTuple):
-    """The caller, the server that it wants, and the connection's purpose; `ensemble_id` is b"" where none was agreed on
-    yet.
+    """The dialling side's first message.
 
-    `version`: the least that the sender speaks; `versions_of` has all.
-    `addresses`: where the sender can be dialled, for one whose configuration is older and does not know it.
-    `fields`: whatever else it says, by name; None from a server that knows of no such thing.
+    Attributes:
+        version: the lowest protocol version that the sender supports. `versions_of` returns the whole range.
+        ensemble_id: b"" until the ensemble has agreed on an id.
+        addresses: where the sender can be dialled, for a receiver whose configuration does not list it yet.
+        fields: named extensions, or None if the sender does not support them.
     """
 
     version: int
@@ -164,9 +167,9 @@ class Hello(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The server that was reached; `refusal` is a sentence that says why not, or empty.
+    """The accepting side's first message.
 
-    `version` and `fields` as in a `Hello`.
+    `refusal` explains why the caller is refused, or is empty. `version` and `fields` are as in `Hello`.
     """
 
     version: int
@@ -176,40 +179,40 @@ class Answer(NamedTuple):
     fields: Mapping[str, Any] | None = None
 
 
-_Introduction = TypeVar("_Introduction", Hello, Answer)
+_FirstMessage = TypeVar("_FirstMessage", Hello, Answer)
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """The body of the dialling side's first frame."""
+    """Encode the body of the dialling side's first frame."""
     *others, addresses, fields = hello
     if fields is not None:
-        filling = min(addresses, key=lambda address: len(address[0]), default=_NOWHERE)
+        filling = min(addresses, key=lambda address: len(address[0]), default=_PADDING_ADDRESS)
         addresses = (*addresses, *[filling] * (ADDRESSES_MAX - len(addresses)))
     packed: bytes = msgpack.packb((MAGIC, *others, (*addresses, *_if_any(fields))))
     return packed
 
 
 def encode_answer(answer: Answer) -> bytes:
-    """The body of the accepting side's first frame."""
+    """Encode the body of the accepting side's first frame."""
     packed: bytes = msgpack.packb((MAGIC, *answer[:-1], *_if_any(answer.fields)))
     return packed
 
 
 def encode_fields(fields: Mapping[str, Any], spoken: Versions = SPOKEN) -> bytes:
-    """The body of what follows the first two frames, if that is not all."""
+    """Encode the body of a handshake frame that follows the first two."""
     packed: bytes = msgpack.packb((MAGIC, spoken.least, fields))
     return packed
 
 
 def with_most(fields: Mapping[str, Any] | None, spoken: Versions) -> dict[str, Any]:
-    """The fields, with the highest version that the sender speaks added."""
+    """Return `fields` with the sender's highest version added."""
     return {**(fields or {}), _MOST: spoken.most}
 
 
-def versions_of(introduction: Hello | Answer) -> Versions:
-    """What the sender speaks. The first servers of version 5 say nothing of more."""
-    most = (introduction.fields or {}).get(_MOST)
-    least = introduction.version
+def versions_of(message: Hello | Answer) -> Versions:
+    """Return the sender's range of versions. The earliest servers of version 5 announce only one version."""
+    most = (message.fields or {}).get(_MOST)
+    least = message.version
     return Versions(least, most if type(most) is int and most >= least else least)
 
 
@@ -218,7 +221,7 @@ def _if_any(fields: Mapping[str, Any] | None) -> tuple[Mapping[str, Any], ...]:
 
 
 def decode_hello(body: bytes, spoken: Versions = SPOKEN) -> Hello:
-    """Raises ProtocolError, with what does not fit; also if there is no version that both sides speak."""
+    """Decode a Hello. Raises ProtocolError if it is invalid, or if the two sides have no version in common."""
     version, fields = _fields(body, spoken)
     match fields:
         case [str(purpose), int(sender), int(receiver), bytes(ensemble_id), list(addresses), *_] if (
@@ -228,32 +231,34 @@ def decode_hello(body: bytes, spoken: Versions = SPOKEN) -> Hello:
             named = _addresses(addresses)
             hello_fields = _named_fields(addresses[ADDRESSES_MAX:])
             if hello_fields is not None:
-                named = tuple(address for address in dict.fromkeys(named) if address != _NOWHERE)
-            return _understood(Hello(version, purpose, sender, receiver, ensemble_id, named, hello_fields), spoken)
-    raise ProtocolError("its introduction has invalid fields")
+                named = tuple(address for address in dict.fromkeys(named) if address != _PADDING_ADDRESS)
+            return _require_common_version(
+                Hello(version, purpose, sender, receiver, ensemble_id, named, hello_fields), spoken
+            )
+    raise ProtocolError("its handshake has invalid fields")
 
 
 def decode_answer(body: bytes, spoken: Versions = SPOKEN) -> Answer:
-    """Raises ProtocolError, as `decode_hello` does."""
+    """Decode a HelloReply. Raises ProtocolError, as `decode_hello` does."""
     version, fields = _fields(body, spoken)
     match fields:
         case [int(sender), bytes(ensemble_id), str(refusal), *others]:
             _check(ensemble_id, sender)
             answer = Answer(version, sender, ensemble_id, refusal, _named_fields(others))
-            return answer if refusal else _understood(answer, spoken)
-    raise ProtocolError("its introduction has invalid fields")
+            return answer if refusal else _require_common_version(answer, spoken)
+    raise ProtocolError("its handshake has invalid fields")
 
 
 def decode_fields(body: bytes, spoken: Versions = SPOKEN) -> Mapping[str, Any]:
-    """Raises ProtocolError, with what does not fit."""
+    """Decode a handshake frame that follows the first two. Raises ProtocolError if it is invalid."""
     named = _named_fields(_fields(body, spoken)[1])
     if named is None:
-        raise ProtocolError("its introduction has an invalid continuation")
+        raise ProtocolError("its handshake has an invalid continuation")
     return named
 
 
 def _named_fields(rest: list[Any]) -> Mapping[str, Any] | None:
-    """The named fields at the end of an introduction; a later version may add more after them."""
+    """Return the map of named fields in `rest`, if any. A later version may add more items after it."""
     return next((each for each in rest if isinstance(each, dict)), None)
 
 
@@ -264,19 +269,19 @@ def _addresses(given: list[Any]) -> tuple[tuple[str, int], ...]:
             case [str(host), int(port)] if 0 < len(host) <= limits.PEER_HOST_BYTES_MAX and 0 < port <= _PORT_MAX:
                 parsed.append((host, port))
             case _:
-                raise ProtocolError("its introduction names an invalid address")
+                raise ProtocolError("its handshake names an invalid address")
     return tuple(parsed)
 
 
-def _understood(introduction: _Introduction, spoken: Versions) -> _Introduction:
-    """The named fields, if there is a version that both sides speak. Raises ProtocolError."""
-    theirs = versions_of(introduction)
+def _require_common_version(message: _FirstMessage, spoken: Versions) -> _FirstMessage:
+    """Return the message if both sides have a version in common. Otherwise raise ProtocolError."""
+    theirs = versions_of(message)
     if spoken.common(theirs) is None:
-        raise _no_common(theirs, spoken)
-    return introduction
+        raise _version_error(theirs, spoken)
+    return message
 
 
-def _no_common(theirs: Versions, spoken: Versions) -> ProtocolError:
+def _version_error(theirs: Versions, spoken: Versions) -> ProtocolError:
     return ProtocolError(
         f"it speaks {theirs} of the servers' protocol, this server {spoken}; run compatible releases of zkstore "
         "(`zkstore manual upgrade` says which)"
@@ -284,7 +289,7 @@ def _no_common(theirs: Versions, spoken: Versions) -> ProtocolError:
 
 
 def _fields(body: bytes, spoken: Versions) -> tuple[int, list[Any]]:
-    """The least version that the sender speaks, and what follows. Of a version to come, that may be anything."""
+    """Return the sender's lowest version and the remaining items, whose layout a future version may change."""
     try:
         fields = msgpack.unpackb(body)
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
@@ -292,9 +297,9 @@ def _fields(body: bytes, spoken: Versions) -> tuple[int, list[Any]]:
     match fields:
         case [str(magic), int(version), *others] if magic == MAGIC:
             if version > spoken.most:
-                raise _no_common(Versions(version, version), spoken)
+                raise _version_error(Versions(version, version), spoken)
             return version, others
-    raise ProtocolError("it does not introduce itself as a server of an ensemble")
+    raise ProtocolError("it does not identify itself as a server of an ensemble")
 
 
 def _check(ensemble_id: bytes, *server_ids: int) -> None:

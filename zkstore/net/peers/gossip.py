@@ -1,8 +1,8 @@
-"""Gossip: a standing connection to every member of the ensemble, which carries votes and is dialled again if it ends.
+"""Gossip: a persistent connection to every member of the ensemble, which carries votes and is redialled if it ends.
 
-Each server dials each other one and talks there, so that they need not agree on which of two connections stays. Where a
-dial does not get through, the connection by which the other side has dialled serves as well. A member without a known
-address is dialled at the address that it gives when it calls.
+Each server dials every other one and sends on its own connection, so two servers need not agree on which connection to
+keep. If a dial fails, the connection that the other side dialled is used instead. A member without a configured address
+is dialled at the address in its Hello.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ from zkstore.wire.messages import Vote
 from zkstore.zab.wildcard_hosts import is_place
 
 _GUESTS_MAX = 64
-_DIAL_TIMEOUT_S = 2.0  # the first attempt, if it is lost, is repeated by the system after one second
+_DIAL_TIMEOUT_S = 2.0  # long enough for the kernel to retransmit a lost SYN, which it does after one second
 
 
 class _Member:
-    """One other server, and how the connection that leads there fares."""
+    """Another member, and the state of the outgoing connection to it."""
 
     def __init__(self, dialler: Dialler) -> None:
         self.dialler = dialler
         self.scope = trio.CancelScope()
         self.ended = trio.Event()
-        self.called = trio.Event()  # it has dialled us, so it is there
+        self.called = trio.Event()  # set when the member dials us, which shows that it is up
         self.was_open = False
 
 
 class Gossiper:
-    """All members, their diallers, and the votes that they have yet to get.
+    """Tracks the members, their diallers, and the votes that are waiting to be sent.
 
-    `dial` dials a server and says so in the log if that fails. `arrive` takes a connection over and, once it is
-    introduced, hands it to `opened`. `queued` sees to it that what was put into a connection's outbox is sent.
+    `dial` dials a server and logs a failure. `arrive` takes over a dialled socket, and passes the connection to
+    `opened` after the handshake. `queued` schedules a flush of a connection's outbox.
     """
 
     def __init__(
@@ -61,13 +61,13 @@ class Gossiper:
         self._out: dict[int, PeerConnection] = {}
         self._in: dict[int, PeerConnection] = {}
         self._votes: dict[int, Vote] = {}
-        # Admitted servers without a line here: a newer configuration may make one of them the leader.
+        # Admitted servers that have no server.N line here. A newer configuration may make one of them the leader.
         self._guests: dict[int, Dialler] = {}
 
     # --- members ----------------------------------------------------------------------------------
 
     def set_members(self, members: Mapping[int, Sequence[Address]]) -> None:
-        """Dial these members and no others; one that has moved is dialled at its new address. Open connections stay."""
+        """Set the members to dial. A member that moved is dialled at its new address. Open connections are kept."""
         for server_id, member in list(self._members.items()):
             if member.dialler.addresses != tuple(members.get(server_id, ())):
                 member.scope.cancel()
@@ -79,13 +79,13 @@ class Gossiper:
                 member = _Member(Dialler(addresses, _DIAL_TIMEOUT_S, self._connect))
                 self._members[server_id] = member
                 if self._nursery is not None:
-                    self._nursery.start_soon(self._keep, server_id, member)
+                    self._nursery.start_soon(self._keep_connected, server_id, member)
 
     def start(self, nursery: trio.Nursery) -> None:
         """Dial all members, now and whenever a connection ends."""
         self._nursery = nursery
         for server_id, member in self._members.items():
-            nursery.start_soon(self._keep, server_id, member)
+            nursery.start_soon(self._keep_connected, server_id, member)
 
     def stop(self) -> None:
         """Stop dialling."""
@@ -93,19 +93,18 @@ class Gossiper:
             member.scope.cancel()
 
     def dialler(self, server_id: int) -> Dialler | None:
-        """What dials that server; None if no line says where it is, nor has it said so itself."""
+        """Return a server's dialler, or None if neither the configuration nor the server has given an address."""
         return self.member_dialler(server_id) or self._guests.get(server_id)
 
     def member_dialler(self, server_id: int) -> Dialler | None:
-        """What dials that server; None if no line says where it is."""
+        """Return a member's dialler, or None if the configuration has no address for it."""
         member = self._members.get(server_id)
         return member.dialler if member is not None and member.dialler.addresses else None
 
     def welcome(self, server_id: int, addresses: Sequence[Address], calls_from: str) -> None:
-        """Note a server that was admitted.
+        """Remember how to dial an admitted server that has no configured address.
 
-        If no line here has its address, it is dialled at the address that it gives, or at the one it calls from if that
-        is no real address.
+        It is dialled at the addresses that it announced. If one is not a real address, `calls_from` replaces it.
         """
         if self.member_dialler(server_id) is not None or not addresses:
             return
@@ -116,14 +115,14 @@ class Gossiper:
             del self._guests[next(iter(self._guests))]
 
     def is_member(self, server_id: int) -> bool:
-        """Whether it is one of the others in the ensemble."""
+        """Return whether the server is one of the other members."""
         return server_id in self._members
 
     def reaches(self, server_id: int) -> bool:
-        """Whether there is a connection with that server."""
+        """Return whether a gossip connection with the server is open."""
         return server_id in self._out or server_id in self._in
 
-    async def _keep(self, server_id: int, member: _Member) -> None:
+    async def _keep_connected(self, server_id: int, member: _Member) -> None:
         """Keep a connection to one member, and dial again whenever it ends."""
         pause = Backoff(self._chance)
         with member.scope:
@@ -143,12 +142,12 @@ class Gossiper:
     # --- votes ------------------------------------------------------------------------------------
 
     def tell(self, to: int, vote: Vote) -> None:
-        """Send a vote now, or when that server is reached. Until then a newer vote replaces it."""
+        """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
         self._votes[to] = vote
         self.go_on(to)
 
     def go_on(self, server_id: int) -> None:
-        """Send that server its waiting vote, if that is possible now."""
+        """Send the server's pending vote, if a connection is ready for it."""
         connection = self._out.get(server_id) or self._in.get(server_id)
         if connection is not None and not connection.unsent_bytes:
             vote = self._votes.pop(server_id, None)
@@ -159,7 +158,7 @@ class Gossiper:
     # --- connections ------------------------------------------------------------------------------
 
     def opened(self, connection: PeerConnection) -> PeerConnection | None:
-        """A connection for gossip stands; returns one that it takes the place of."""
+        """Register an open gossip connection, and return the one that it replaces, if any."""
         server_id = connection.server_id
         member = self._members.get(server_id)
         lane = self._out if connection.is_dialled else self._in
@@ -174,7 +173,7 @@ class Gossiper:
         return replaced
 
     def ended(self, connection: PeerConnection) -> None:
-        """A connection for gossip has ended, or its dial has failed."""
+        """Unregister a gossip connection that has ended or failed its handshake."""
         server_id = connection.server_id
         lane = self._out if connection.is_dialled else self._in
         if lane.get(server_id) is connection:

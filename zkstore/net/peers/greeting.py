@@ -1,7 +1,7 @@
-"""Decides which servers are admitted at the peer port, and in whose name each may speak.
+"""Decides which servers are admitted to the peer port, and under which server id each may send.
 
-TLS, where it is spoken, has proved that the ensemble's authority vouches for the other side. Here it says which server
-it is; that is compared with the list of members, and from then on it speaks for itself only.
+TLS, if enabled, has proved that the ensemble's authority issued the other side's certificate. In the handshake, that
+side claims a server id, which is checked against the membership. From then on, it may send only under that id.
 """
 
 from __future__ import annotations
@@ -23,21 +23,20 @@ _HOLDS: Final = "holds"
 
 
 class Greeting:
-    """The introductions of one server.
+    """One server's side of all handshakes: what it announces, and whom it admits.
 
     Attributes:
-        server_id: this server's own.
-        ensemble_id: sent to other servers, and compared with theirs if both have one; b"" until one was agreed on.
-        addresses: where others dial this server, sent because they may not know it.
-        elders: servers that have said that they are of an ensemble, whether they let this one in or not.
-        lines: where this server finds the others, by their ids; each is sent its own, which its configuration may lack.
-        learn_line: takes the line that another server has for this one.
-        admits: whether a server that is no member may come in nevertheless, by its id: a server must be in sync with an
-            ensemble before it is added.
-        secret: what servers prove themselves by; None where the ensemble has none.
-        ability: which versions this server speaks.
-        abilities: what others have said of theirs when they were let in, or let this one in, by their ids.
-        ensemble_version: that of the ensemble, which every server has to speak.
+        server_id: this server's id.
+        ensemble_id: sent to other servers, and compared with theirs if both have one. It is b"" until one is agreed on.
+        addresses: where this server can be dialled, announced because others may not know it.
+        elders: members that have reported an ensemble id, whether or not they admitted this server.
+        lines: the other servers' addresses, by id. Each is sent its own line, which its configuration may lack.
+        learn_line: called with the line that another server has for this one.
+        admits: says whether to admit a non-member. A server must sync with an ensemble before it can be added.
+        secret: the shared secret that authenticates servers, or None if the ensemble has none.
+        ability: the protocol versions that this server supports.
+        abilities: the versions that other servers announced in a successful handshake, by id.
+        ensemble_version: the ensemble's protocol version, which every server must support.
     """
 
     def __init__(
@@ -61,24 +60,24 @@ class Greeting:
         self._is_member = is_member
 
     def hello(self, purpose: str, to: int) -> Hello:
-        """What to say first to a server that was dialled."""
+        """Return the Hello for a dialled server."""
         version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
         return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability({}))
 
     def answer(self, refusal: str, fields: Mapping[str, Any] | None = None) -> Answer:
-        """The reply to a caller, with a reason if it is refused. `fields` is None if the caller knows no fields."""
+        """Return the reply to a Hello, with the reason if it is refused. `fields` is None if the caller sent none."""
         own_fields = None if fields is None else self._with_ability(fields)
         return Answer(self.ability.versions.least, self.server_id, self.ensemble_id, refusal, own_fields)
 
     def _with_ability(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The fields, with this server's ability added.
+        """Return `fields` with this server's supported versions added.
 
-        They are in either side's first frame, which the proof covers.
+        They go in each side's first frame, so the proof covers them.
         """
         return with_most({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
 
     def fields_for(self, server_id: int, calls_from: str = "") -> dict[str, Any]:
-        """The further fields for a server: its line here, with the address that it calls from if the line has none."""
+        """Return the extra fields for a server: its line here, with `calls_from` filling in a missing address."""
         addresses = [
             each if is_place(each.host) else each._replace(host=calls_from)
             for each in self.lines.get(server_id, ())
@@ -88,31 +87,31 @@ class Greeting:
         return {_LINE: line} if line else {}
 
     def take_fields(self, fields: Mapping[str, Any] | None) -> None:
-        """Take a server's further fields, once they can be trusted."""
+        """Apply a server's extra fields. Call this only once they can be trusted."""
         line = (fields or {}).get(_LINE)
         if isinstance(line, str):
             self.learn_line(line)
 
     def refusal_of(self, hello: Hello, doubt_of: Callable[[Hello], str] = lambda hello: "") -> str:
-        """Why the caller is refused; empty if it is admitted. Call this once it has proved itself.
+        """Return why the caller is refused, or "" to admit it. Call this after the caller has authenticated.
 
-        `doubt_of`: what its certificate says against it, where the server that it says to be might come in.
+        `doubt_of` checks the caller's certificate. It is called only if the claimed server id could be admitted.
         """
         sender = hello.sender
         doubt = doubt_of(hello) if self._is_member(sender) or self._admits_guest(sender) else ""
         if doubt:
             return doubt
-        self._note_elder(hello.sender, hello.ensemble_id)
+        self._update_elders(hello.sender, hello.ensemble_id)
         if hello.receiver != self.server_id:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
         return self._refusal(hello)
 
     def check(self, answer: Answer, wanted: int, *, is_proved: bool = True) -> None:
-        """Check the other side's answer. Raises ProtocolError if it is the wrong server, or if it refuses this one."""
+        """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses."""
         if answer.sender != wanted:
             raise ProtocolError(f"server {answer.sender} answers there; correct the line server.{wanted}, or its myid")
         if is_proved:
-            self._note_elder(answer.sender, answer.ensemble_id)
+            self._update_elders(answer.sender, answer.ensemble_id)
         if answer.refusal:
             raise ProtocolError(f"it refuses: {answer.refusal!r}")
         refusal = self._refusal(answer)
@@ -122,16 +121,16 @@ class Greeting:
     def _admits_guest(self, server_id: int) -> bool:
         return server_id != self.server_id and self.admits(server_id)
 
-    def _note_elder(self, server_id: int, ensemble_id: bytes) -> None:
-        """Only members count: otherwise a stray server could keep a new ensemble from starting."""
+    def _update_elders(self, server_id: int, ensemble_id: bytes) -> None:
+        """Update `elders`. Only members count, or else a stray server could keep a new ensemble from starting."""
         if ensemble_id and self._is_member(server_id):
             self.elders.add(server_id)
         else:
             self.elders.discard(server_id)
 
-    def _refusal(self, introduction: Hello | Answer) -> str:
-        """Why that server is refused. Empty if it is not, and then its ability is recorded."""
-        server_id, ensemble_id = introduction.sender, introduction.ensemble_id
+    def _refusal(self, message: Hello | Answer) -> str:
+        """Return why the server is refused. If it is admitted, record its versions and return ""."""
+        server_id, ensemble_id = message.sender, message.ensemble_id
         if server_id == self.server_id:
             return f"it says that it is server {server_id}, and so is this one; give each server a myid of its own"
         if not self._is_member(server_id) and not self._admits_guest(server_id):
@@ -142,24 +141,24 @@ class Greeting:
                 f"server {server_id} belongs to ensemble {ensemble_id.hex()}, this one to {own_id.hex()}; find out "
                 "which is misplaced, and correct its server lines, or start it with an empty data directory"
             )
-        versions = versions_of(introduction)
+        versions = versions_of(message)
         if versions.most < self.ensemble_version:
             return (
                 f"server {server_id} speaks {versions} of the servers' protocol, and this ensemble has moved to "
                 f"version {self.ensemble_version}: start it with the newer zkstore again (`zkstore manual upgrade`)"
             )
-        self.abilities[server_id] = Ability(versions, (introduction.fields or {}).get(_HOLDS) is True)
+        self.abilities[server_id] = Ability(versions, (message.fields or {}).get(_HOLDS) is True)
         return ""
 
 
 def check_sender(message: Message, purpose: str, server_id: int) -> None:
-    """Whether that server may say this, here. Raises ProtocolError."""
+    """Raise ProtocolError unless this server may send this message on this kind of connection."""
     if isinstance(message, Vote):
         if purpose != GOSSIP:
             raise ProtocolError("a vote on a link")
         if message.sender != server_id:
             raise ProtocolError(f"a vote in the name of server {message.sender}")
     elif purpose == GOSSIP:
-        raise ProtocolError(f"a {type(message).__name__} where votes are exchanged")
+        raise ProtocolError(f"a {type(message).__name__} on a gossip connection")
     elif isinstance(message, Join) and message.server_id != server_id:
         raise ProtocolError(f"a Join in the name of server {message.server_id}")

@@ -1,8 +1,8 @@
-"""The course of one introduction, from either side: the first words, and the proofs where servers have a secret.
+"""The peer handshake, for both sides: Hello, HelloReply, and proofs if the ensemble has a secret.
 
-`greeting` decides which servers are admitted, and `proof` defines the proofs. In an ensemble with a secret nothing that
-the other side says of itself is believed before it has proved that it knows the secret, and nothing but its
-introduction is read.
+`admission` decides which servers are admitted, and `authentication` defines the proofs. With a secret, none of the
+other side's claims is trusted until it has proved that it knows the secret, and only handshake frames are read until
+then.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from zkstore.net.peers.frames import (
 )
 from zkstore.net.peers.greeting import Greeting
 
-_SECRET: Final = "zkstore.ensembleSecret or zkstore.ensembleSecretFile"
+_SETTINGS: Final = "zkstore.ensembleSecret or zkstore.ensembleSecretFile"
 
 
 class Calling:
-    """The side that has dialled.
+    """The dialling side of a handshake.
 
     Attributes:
-        first_words: what to send first.
-        remark: a warning for the log about a server that is accepted anyway; or empty.
+        hello_bytes: the encoded Hello, which is sent first.
+        warning: a log message about a server that is accepted despite a problem, or "".
     """
 
     def __init__(self, greeting: Greeting, purpose: str, wanted: int) -> None:
@@ -48,7 +48,7 @@ class Calling:
         self.first_words = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
 
     def take(self, body: bytes) -> bytes | None:
-        """Take the other side's frame and return the reply; None once the connection is open. Raises ProtocolError."""
+        """Process a frame, and return the reply, or None once the handshake is complete. Raises ProtocolError."""
         if self._answer:
             self._take_proof(body)
             return None
@@ -61,7 +61,7 @@ class Calling:
         if secret is not None and not secret.is_optional and not answer.refusal and answer.sender == self._wanted:
             raise ProtocolError(
                 f"it gives no proof that it belongs to this ensemble: give server {self._wanted} the ensemble's secret "
-                f"({_SECRET}), too, or set zkstore.ensembleSecretOptional=true here until all servers have it"
+                f"({_SETTINGS}), too, or set zkstore.ensembleSecretOptional=true here until all servers have it"
             )
         self._greeting.check(answer, self._wanted, is_proved=secret is None or secret.is_optional)
         self._greeting.take_fields(answer.fields)
@@ -71,14 +71,14 @@ class Calling:
 
     def _take_proof(self, body: bytes) -> None:
         secret = self._greeting.secret
-        assert secret is not None, "who has asked for proof has a secret"
+        assert secret is not None, "only a server with a secret requests a proof"
         fields, answer = decode_fields(body, self._versions), decode_answer(self._answer, self._versions)
         refusal = str(fields.get("refusal", ""))
         transcript = (self.first_words, self._answer, refusal.encode("utf-8", "replace"))
         is_proved = secret.fitting([fields.get("proof")], proof.WAS_DIALLED, *transcript) is not None
         if not is_proved and not refusal:
             self.remark = (
-                f"server {self._wanted} has a different secret from this server; give both the same ({_SECRET})"
+                f"server {self._wanted} has a different secret from this server; give both the same ({_SETTINGS})"
             )
             if not secret.is_optional:
                 raise ProtocolError(self.remark)
@@ -89,7 +89,9 @@ class Calling:
 
 
 class Answered(NamedTuple):
-    """What to reply. With a `hello` the other side is let in, with a `refusal` it is not; with neither it goes on."""
+    """The reply to send. `hello` is set if the caller is admitted, `refusal` if it is refused, and neither if
+    undecided.
+    """
 
     reply: bytes
     hello: Hello | None = None
@@ -97,10 +99,10 @@ class Answered(NamedTuple):
 
 
 class Answering:
-    """The side that was dialled; `remark` as of `Calling`.
+    """The accepting side of a handshake. `warning` is as in `OutgoingHandshake`.
 
-    `doubt_of` has what a certificate says against a server that introduces itself so, and has proved itself or not;
-    `calls_from` the address that it has.
+    `doubt_of` takes a Hello and whether its sender knows the secret, and returns why the certificate does not match, or
+    "". `calls_from` is the caller's address.
     """
 
     def __init__(
@@ -117,7 +119,7 @@ class Answering:
         self._versions = greeting.ability.versions
 
     def take(self, body: bytes) -> Answered:
-        """Take the caller's next frame, and return what to reply."""
+        """Process the caller's next frame, and return the result."""
         try:
             return self._take_hello(body) if self._transcript is None else self._take_proofs(body, *self._transcript)
         except ProtocolError as error:
@@ -132,7 +134,7 @@ class Answering:
             if fields.get("demands_proof") is True:
                 refusal = (
                     f"server {hello.sender} demands a proof, and server {self._greeting.server_id} has no secret to "
-                    f"give one: set {_SECRET} there"
+                    f"give one: set {_SETTINGS} there"
                 )
         elif proof.is_nonce(fields.get("nonce")):
             reply = encode_answer(self._greeting.answer("", {"nonce": proof.new_nonce()}))
@@ -143,7 +145,7 @@ class Answering:
         else:
             refusal = (
                 f"server {hello.sender} gives no proof that it belongs to this ensemble: it needs the ensemble's "
-                f"secret ({_SECRET})"
+                f"secret ({_SETTINGS})"
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
         answer = self._greeting.answer(refusal, None if hello.fields is None else self._fields_for(hello, refusal))
@@ -151,13 +153,13 @@ class Answering:
 
     def _take_proofs(self, body: bytes, first_words: bytes, answer: bytes) -> Answered:
         hello, secret = decode_hello(first_words, self._versions), self._greeting.secret
-        assert secret is not None, "who has asked for proof has a secret"
+        assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
         shared = secret.fitting(proofs if isinstance(proofs, list) else (), proof.DIALLED, first_words, answer)
         if shared is None:
             us = self._greeting.server_id
             self.remark = (
-                f"server {hello.sender} has a different secret from server {us}; give both the same ({_SECRET})"
+                f"server {hello.sender} has a different secret from server {us}; give both the same ({_SETTINGS})"
             )
         is_proved = shared is not None
         refusal = self._refusal_of(hello, is_proved=is_proved) if is_proved or secret.is_optional else self.remark
@@ -167,7 +169,7 @@ class Answering:
         return Answered(encode_fields(fields, self._versions), None if refusal else hello, refusal)
 
     def _fields_for(self, hello: Hello, refusal: str) -> dict[str, Any]:
-        """The further fields for an admitted server; its own fields are taken at the same time."""
+        """Return the extra fields for an admitted server, and apply the fields that it sent."""
         if refusal:
             return {}
         self._greeting.take_fields(hello.fields)

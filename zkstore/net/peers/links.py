@@ -1,19 +1,19 @@
-"""The peer port: everything that servers of one ensemble say to each other, on one TCP port for each server.
+"""The peer port: all traffic between the servers of an ensemble, on one TCP port per server.
 
-    gossip   Every server dials every other one, keeps that connection, and sends its votes there; the newest takes the
-             place of an older one that has not gone out. A server that cannot be dialled gets them on the connection
-             that it has dialled itself.
-    links    Dialled by a learner, when agreement asks for it, to its leader.
+    gossip   Every server keeps a connection to every other one, and sends its votes there. A new vote replaces an
+             unsent older one. A server that cannot be dialled gets its votes on the connection that it dialled.
+    links    A learner dials a link to its leader when the consensus layer requests one.
 
-Both begin with a `Hello` and an `Answer` (`frames`), which name the two servers, and in an ensemble with a secret go on
-with proofs of it (`proof`); votes and Joins in another server's name are not believed. Apache's servers are not spoken
-to, so the election port of a server line is left unused: the quorum port serves both.
+Both kinds start with a `Hello` and a `HelloReply` (`frames`), which identify the two servers. If the ensemble has a
+secret, proofs follow (`authentication`). Votes and Joins under another server's id are rejected. This is not Apache's
+protocol: the quorum port carries both kinds, and the election port of a server.N line is unused.
 
-Like the client port this is a loop over a poller of its own. It runs by itself (`run`), or as a source in
-the client port's loop: a proposal then leaves in the turn in which its request came, and no task of trio's has to be
-woken for it, which costs more than all the rest of a small message.
+Like the client port, this is a loop over its own poller. It runs either by itself (`run`) or as a source in the client
+port's loop. In the latter case a proposal is sent in the same turn as its request arrived, without waking a trio task,
+which would cost more than all other handling of a small message.
 
-What a peer sends never raises anything here: the connection is closed with one line in the log, all others go on.
+Invalid input from a peer never raises an error here. Its connection is closed with one log line, and the others
+continue.
 """
 
 from __future__ import annotations
@@ -50,18 +50,20 @@ from zkstore.wire.versions import ABLE, Ability
 logger = logging.getLogger(__name__)
 
 _SWEEP_S: Final = 0.1
-_DRAIN_S: Final = 1.0  # how long the last messages may take
-_GOSSIP_SILENCE_SHARE: Final = 3  # elections must not wait as long for a connection as a link may
+_DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
+_GOSSIP_TIMEOUT_DIVISOR: Final = 3  # divides the timeout for gossip: an election must not wait as long as a link may
 _EVENTS_PER_TURN: Final = 256
-_GREETING: Final = ConnectionStage.GREETING  # Python 3.11 is slow to find an enum's members.
+_HANDSHAKE: Final = ConnectionStage.GREETING  # Looking up an enum member is slow.
 
 
 @dataclass(frozen=True, slots=True)
 class PeerLinksSettings:
-    """`dials_tls` and what the listeners speak may differ while an ensemble changes to TLS, server by server.
+    """The settings of the peer port.
 
-    `secret`: what servers prove themselves by; None admits any caller that claims to be one. `ability`: the versions
-    that this server speaks.
+    Attributes:
+        dials_tls: whether to dial with TLS. It may differ from the listeners during a rolling migration to TLS.
+        secret: the shared secret that authenticates servers. With None, a caller's claimed id is believed.
+        ability: the protocol versions that this server supports.
     """
 
     server_id: int
@@ -73,30 +75,29 @@ class PeerLinksSettings:
 
 
 class PeerEvents(Protocol):
-    """What is reported, always out of `PeerLinks.turn`. Every method of `PeerLinks` may be called from within."""
+    """The peer port's callbacks. They are called from `PeerLinks.turn`, and may call any method of `PeerLinks`."""
 
     def heard(self, vote: Vote) -> None:
-        """A vote has arrived; its sender has been checked."""
+        """Handle a vote. Its sender has been verified."""
 
     def dialled(self, link: int, server_id: int) -> None:
-        """A link that was asked for stands, and leads to that server."""
+        """Handle the opening of a link that this server dialled."""
 
     def accepted(self, link: int, server_id: int) -> None:
-        """That server has opened a link; the number is positive and new."""
+        """Handle a link that another server opened. Its number is new and positive."""
 
     def received(self, link: int, message: LinkMessage) -> None:
-        """The next message on a link."""
+        """Handle the next message on a link."""
 
     def broke(self, link: int) -> None:
-        """A link is gone, or never came to be; nothing more is heard of it."""
+        """Handle a link that broke or could not be opened. No more events follow for it."""
 
 
 class PeerLinks:
-    """The connections of one server with the others of its ensemble.
+    """One server's connections to the other servers of its ensemble.
 
     Attributes:
-        greeting: decides which servers are admitted; the owner sets there which ensemble this is, and which guests may
-            come.
+        admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
     """
 
     def __init__(
@@ -116,12 +117,12 @@ class PeerLinks:
         self._calls = Calls(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
         poller = self._reactor.poller
         poller.register(self._calls.arrivals.descriptor, system.READABLE)
-        self._door = Acceptor(
+        self._acceptor = Acceptor(
             poller, "this server cannot accept connections from other servers", lambda: failpoints.hit("peer.accept")
         )
-        self._door.listen_on(listeners)
-        self._strangers = Strangers()
-        self._links: dict[int, PeerConnection | None] = {}  # None while it is dialled
+        self._acceptor.listen_on(listeners)
+        self._pending = Strangers()
+        self._links: dict[int, PeerConnection | None] = {}  # None while the link is being dialled
         self._last_accepted = 0
         self._unflushed: set[PeerConnection] = set()
         self._nursery: trio.Nursery | None = None
@@ -137,42 +138,43 @@ class PeerLinks:
 
     @property
     def listeners(self) -> list[Listener]:
-        """Where calls are taken."""
-        return self._door.listeners
+        """The current listeners."""
+        return self._acceptor.listeners
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:
-        """Take calls at these alone; open connections stay."""
-        self._door.listen_on(listeners)
+        """Replace the set of listeners. Open connections are not affected."""
+        self._acceptor.listen_on(listeners)
 
-    # --- what agreement asks for ------------------------------------------------------------------
+    # --- requests from the consensus layer --------------------------------------------------------
 
     def set_members(self, members: Mapping[int, Sequence[Address]]) -> None:
-        """The servers of the ensemble and where they are dialled; this server's own entry does not matter.
+        """Set the ensemble's members and their addresses. This server's own entry is ignored.
 
-        Connections with former members stay until `zab` closes them. Members that moved are dialled at the new address.
+        Connections to former members stay open until `zab` closes them. Members that moved are dialled at the new
+        address.
         """
         self._gossip.set_members(members)
 
     def gossip(self, to: int, vote: Vote) -> None:
-        """Tell a server, now or when it is reached; until then a newer vote takes this one's place."""
+        """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
         self._gossip.tell(to, vote)
 
     def dial(self, link: int, server_id: int) -> None:
-        """Open a link; `dialled` or `broke` follows. The number is the caller's, and negative."""
+        """Open a link. A `dialled` or `broke` event follows. The caller chooses the number, which must be negative."""
         assert link < 0 and link not in self._links, "links that are dialled have new, negative numbers"
-        assert self._nursery is not None, "nobody runs this"
+        assert self._nursery is not None, "the peer port is not running"
         self._links[link] = None
         self._nursery.start_soon(self._calls.dial_link, link, server_id)
 
     def send(self, link: int, message: LinkMessage) -> None:
-        """Queue a message; it leaves with the next `flush`. On a link that is gone nothing happens."""
+        """Queue a message for the next `flush`. Do nothing if the link is gone."""
         connection = self._links.get(link)
         if connection is not None:
             connection.queue(message)
             self._unflushed.add(connection)
 
     def hang_up(self, link: int, reason: str) -> None:
-        """Close a link when what was sent on it has gone out; nothing more is reported of it."""
+        """Close a link once its queued messages are sent. No more events follow for it."""
         connection = self._links.pop(link, None)
         if connection is not None:
             self._log.hung_up(connection, reason)
@@ -183,48 +185,48 @@ class PeerLinks:
                 self._drop(connection, None)
 
     def shun(self, server_ids: Collection[int]) -> None:
-        """Have nothing to do with these servers from now on, and with all others again: for drills of a partition."""
+        """Refuse all connections with exactly these servers, to simulate a partition."""
         self._calls.shunned = frozenset(server_ids)
         for connection in self._reactor:
             if connection.server_id in self._calls.shunned:
                 self._drop(connection, "this server was told to refuse connections with that server")
 
     def reaches(self, server_id: int) -> bool:
-        """Whether there is a connection with that server on which votes can be told."""
+        """Return whether a gossip connection with the server is open."""
         return self._gossip.reaches(server_id)
 
     @property
     def elders(self) -> Set[int]:
-        """Members that are of an ensemble already, and can be reached, whether they let this server in or not."""
+        """The reachable members that already belong to an ensemble, whether or not they admitted this server."""
         return {one for one in self.greeting.elders if self.reaches(one) or one not in self._calls.reach.missing}
 
     def flush(self) -> None:
-        """Send what was queued: once for all that a turn has brought. `turn` does it, too."""
+        """Send all queued messages. Call this once per batch of work; `turn` also calls it."""
         while self._unflushed:
             self._flush(self._unflushed.pop())
 
     def is_open(self, link: int) -> bool:
-        """Whether it stands, or is being dialled, and has not been hung up."""
+        """Return whether the link is open or being dialled, and has not been hung up."""
         return link in self._links
 
-    # --- the pace ---------------------------------------------------------------------------------
+    # --- flow control -----------------------------------------------------------------------------
 
     def room(self, link: int) -> int:
-        """How many more bytes may well be queued; 0 if enough wait already, or the link is gone."""
+        """Return how many more bytes of bulk data may be queued, or 0 if the queue is full or the link is gone."""
         connection = self._links.get(link)
         return 0 if connection is None else max(0, limits.PEER_BULK_BYTES - connection.unsent_bytes)
 
     async def wait_for_room(self, link: int) -> bool:
-        """Returns when there is room; False if the link is gone."""
+        """Wait until the link's queue has room. Return False if the link is gone."""
         while (connection := self._links.get(link)) is not None and not self.room(link):
             connection.has_room = connection.has_room or trio.Event()
             await connection.has_room.wait()
         return connection is not None
 
     def pause(self, link: int, is_paused: bool) -> None:
-        """Stop or go on receiving: the disk has more to write than it can.
+        """Pause or resume receiving, for when the disk cannot keep up.
 
-        Nothing arrives meanwhile, no heartbeat either, and the sender's queue fills up.
+        While paused, not even heartbeats arrive, and the sender's queue fills up.
         """
         connection = self._links.get(link)
         if connection is not None:
@@ -235,13 +237,13 @@ class PeerLinks:
 
     @property
     def descriptor(self) -> int:
-        """Readable when `turn` has something to do."""
+        """A descriptor that is readable when `turn` has work to do."""
         return self._reactor.poller.fileno()
 
     async def run(
         self, *, has_own_loop: bool = True, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Keep connections until cancelled. If it runs without a loop of its own, the owner calls `turn`."""
+        """Maintain the connections until cancelled. Without `has_own_loop`, the owner must call `turn`."""
         async with trio.open_nursery() as nursery:
             self._nursery = self._calls.nursery = nursery
             self._gossip.start(nursery)
@@ -252,7 +254,7 @@ class PeerLinks:
                 self.turn()
 
     def turn(self) -> bool:
-        """Do all that can be done now; False if there was nothing."""
+        """Handle all ready events, and return whether there were any."""
         events = self._reactor.poller.poll(0, _EVENTS_PER_TURN)
         for descriptor, event in events:
             connection = self._reactor.connections.get(descriptor)
@@ -262,16 +264,16 @@ class PeerLinks:
                 self._flush(connection)
             elif descriptor == self._calls.arrivals.descriptor:
                 for arrival in self._calls.arrivals.take():
-                    self._take_in(*arrival)
-            elif descriptor in self._door:
-                for accepted, address, encryption in self._door.accept(descriptor, monotonic_ms()):
+                    self._handle_dial_result(*arrival)
+            elif descriptor in self._acceptor:
+                for accepted, address, encryption in self._acceptor.accept(descriptor, monotonic_ms()):
                     self._accept(accepted, (address[0], address[1]), encryption)
         self.flush()
         return bool(events)
 
     async def finish(self) -> None:
-        """Take no more calls, let last words go out and close all, within a second. `run` must go on meanwhile."""
-        self._door.close()
+        """Stop accepting, flush and close all connections, within a second. `run` must keep running."""
+        self._acceptor.close()
         self._gossip.stop()
         for connection in self._reactor:
             connection.link = None
@@ -282,9 +284,9 @@ class PeerLinks:
                 await trio.sleep(_DRAIN_S / 100)
 
     def close(self) -> None:
-        """Close everything at once, when `run` has ended; what is unsent is lost, and nothing is reported."""
+        """Close everything immediately, after `run` has ended. Unsent messages are lost, and no events are reported."""
         self._links.clear()
-        self._door.close()
+        self._acceptor.close()
         self._calls.arrivals.close()
         self._reactor.close()
 
@@ -292,22 +294,23 @@ class PeerLinks:
         """Close the connections whose deadline has passed."""
         while True:
             await trio.sleep(_SWEEP_S)
-            self._door.tick(monotonic_ms())
+            self._acceptor.tick(monotonic_ms())
             for connection in self._reactor.overdue(trio.current_time()):
-                what = "introduction" if connection.stage is _GREETING else "first message"
+                what = "handshake" if connection.stage is _HANDSHAKE else "first message"
                 connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms")
 
     # --- dialling ---------------------------------------------------------------------------------
 
-    def _take_in(self, server_id: int, link: int | None, dialled: Dialled | None) -> None:
-        """Take the result of a dial: a connection, or None if it failed."""
+    def _handle_dial_result(self, server_id: int, link: int | None, dialled: Dialled | None) -> None:
+        """Handle the result of a dial: a connection, or None if it failed."""
         if dialled is None:
             assert link is not None, "gossip dials again by itself"
             if link in self._links:
                 del self._links[link]
                 self._events.broke(link)
             return
-        if not (self._gossip.is_member(server_id) if link is None else link in self._links):  # Given up meanwhile.
+        # The dial is no longer wanted.
+        if not (self._gossip.is_member(server_id) if link is None else link in self._links):
             dialled.socket.close()
             return
         connection = self._calls.outgoing(dialled, server_id, link, self.greeting)
@@ -316,22 +319,22 @@ class PeerLinks:
         self._register(connection)
         try:
             connection.start()
-        except ProtocolError as error:  # TLS that has nothing to offer, by its settings or the system's.
+        except ProtocolError as error:  # Our settings or the system's leave no usable TLS version or cipher.
             connection.fail(str(error))
         self._flush(connection)
 
-    # --- being dialled ----------------------------------------------------------------------------
+    # --- accepting --------------------------------------------------------------------------------
 
     def _accept(self, accepted: socket.socket, where: Address, encryption: Encryption) -> None:
         connection = self._calls.incoming(accepted, where, encryption, self.greeting)
         self._register(connection)
-        in_the_way = self._strangers.admit(connection)
-        if in_the_way is not None:
-            self._drop(in_the_way, f"{limits.PEER_STRANGERS_MAX} connections have not introduced themselves")
+        evicted = self._pending.admit(connection)
+        if evicted is not None:
+            self._drop(evicted, f"{limits.PEER_STRANGERS_MAX} connections are waiting for their handshake")
 
     def _register(self, connection: PeerConnection) -> None:
         silence_ms = self._settings.silence_timeout_ms
-        tune(connection.socket, silence_ms if connection.link is not None else silence_ms // _GOSSIP_SILENCE_SHARE)
+        tune(connection.socket, silence_ms if connection.link is not None else silence_ms // _GOSSIP_TIMEOUT_DIVISOR)
         connection.deadline_s = self._deadline_s()
         self._reactor.add(connection)
 
@@ -343,21 +346,21 @@ class PeerLinks:
     def _receive(self, connection: PeerConnection) -> None:
         try:
             for body in connection.receive():
-                self._take(connection, body)
+                self._handle_message(connection, body)
                 if connection.is_over:
                     return
         except PeerGoneError as gone:
             self._drop(connection, None if self._log.takes_as_usual(connection, str(gone)) else str(gone))
         except ProtocolError as error:
-            connection.flush()  # TLS may have to say why,
-            connection.discard()  # and what is unread at the close would make a reset of it.
+            connection.flush()  # Send any pending TLS alert.
+            connection.discard()  # Closing with unread input would reset the connection.
             self._drop(connection, connection.reason or str(error))
 
-    def _take(self, connection: PeerConnection, body: bytes) -> None:
-        """One message. Raises ProtocolError."""
-        if connection.stage is _GREETING:
+    def _handle_message(self, connection: PeerConnection, body: bytes) -> None:
+        """Handle one message. Raises ProtocolError."""
+        if connection.stage is _HANDSHAKE:
             if isinstance(connection.introduction, Answering):
-                self._answer(connection, connection.introduction, body)
+                self._continue_handshake(connection, connection.introduction, body)
             elif connection.introduction is not None:
                 self._calls.reach.reached(connection.server_id)
                 reply = connection.introduction.take(body)
@@ -375,7 +378,7 @@ class PeerLinks:
             connection.deadline_s = None
             self._events.received(connection.link, message)
 
-    def _answer(self, connection: PeerConnection, introduction: Answering, body: bytes) -> None:
+    def _continue_handshake(self, connection: PeerConnection, introduction: Answering, body: bytes) -> None:
         failpoints.hit("peer.hello")
         reply, hello, refusal = introduction.take(body)
         if hello is not None and hello.sender in self._calls.shunned:
@@ -392,7 +395,7 @@ class PeerLinks:
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
                 if other is not None and link > 0 and other.server_id == hello.sender:
-                    self._drop(other, "it has opened a new one")
+                    self._drop(other, "the server has opened a new link")
             self._last_accepted += 1
             connection.link = self._last_accepted
             self._links[connection.link] = connection
@@ -404,7 +407,7 @@ class PeerLinks:
             self._log.complain(connection.introduction.remark)
         connection.stage, connection.introduction = ConnectionStage.OPEN, None
         connection.deadline_s = None
-        self._strangers.forget(connection)
+        self._pending.forget(connection)
         link = connection.link
         if link is None:
             connection.reader.message_bytes_max = limits.PEER_VOTE_BYTES_MAX
@@ -431,15 +434,15 @@ class PeerLinks:
             self._gossip.go_on(connection.server_id)
 
     def _end(self, connection: PeerConnection) -> None:
-        """End a connection; what is still to be sent gets a moment to leave."""
+        """Close a connection gracefully, allowing a short time for its queued messages to be sent."""
         connection.end(trio.current_time() + _DRAIN_S)
         self._unflushed.add(connection)
 
     def _drop(self, connection: PeerConnection, reason: str | None) -> None:
-        """Close now, and report it; None for a reason that need not be told."""
+        """Close a connection immediately, and report it. A `reason` of None is not logged."""
         if not self._reactor.remove(connection):
             return
-        self._strangers.forget(connection)
+        self._pending.forget(connection)
         if reason is not None and connection.stage is not ConnectionStage.ENDING:
             self._log.complain_of(connection, reason)
         link, connection.link = connection.link, None
@@ -450,11 +453,11 @@ class PeerLinks:
 
 
 class Reactor:
-    """All connections of the peer port behind one poller. They may be removed while you iterate over them.
+    """The peer port's connections, registered with one poller. Connections may be removed during iteration.
 
     Attributes:
-        poller: the owner may add descriptors of its own.
-        connections: by their descriptors.
+        poller: the owner may register its own descriptors here too.
+        connections: keyed by descriptor.
     """
 
     def __init__(self) -> None:
@@ -473,7 +476,7 @@ class Reactor:
         self.poller.register(connection.socket.fileno(), connection.interest)
 
     def flush(self, connection: PeerConnection) -> None:
-        """Send what the system takes, update the events to wait for, and wake a task that waits for room."""
+        """Flush a connection, update its poller events, and wake a task that is waiting for room."""
         wanted = connection.flush()
         if wanted != connection.interest:
             connection.interest = wanted
@@ -483,14 +486,14 @@ class Reactor:
             connection.has_room = None
 
     def overdue(self, now_s: float) -> list[PeerConnection]:
-        """The connections whose deadline has passed; each is returned once."""
+        """Return the connections whose deadline has passed. Each is returned only once."""
         late = [each for each in self if each.deadline_s is not None and now_s >= each.deadline_s]
         for connection in late:
             connection.deadline_s = None
         return late
 
     def remove(self, connection: PeerConnection) -> bool:
-        """Close a connection now, and wake a task that waits for room. False if it was closed before."""
+        """Close a connection, and wake a task that is waiting for room. Return False if it was already closed."""
         descriptor = connection.socket.fileno()
         if descriptor < 0:
             return False
@@ -502,7 +505,7 @@ class Reactor:
         return True
 
     def close(self) -> None:
-        """Close everything."""
+        """Close all connections and the poller."""
         for connection in self:
             connection.socket.close()
         self.connections.clear()
@@ -510,19 +513,19 @@ class Reactor:
 
 
 class Strangers:
-    """Accepted connections that have not yet proved who they are, oldest first. Their number is limited."""
+    """The accepted connections that have not finished their handshake, oldest first. Their number is limited."""
 
     def __init__(self) -> None:
         self._waiting: dict[PeerConnection, None] = {}
 
-    def admit(self, stranger: PeerConnection) -> PeerConnection | None:
-        """Count a connection. If there are too many, return the oldest one of the host that has most."""
-        self._waiting[stranger] = None
+    def admit(self, connection: PeerConnection) -> PeerConnection | None:
+        """Add a connection. If there are too many, return one to evict: the oldest from the host that has the most."""
+        self._waiting[connection] = None
         if len(self._waiting) <= limits.PEER_STRANGERS_MAX:
             return None
         [(host, _)] = Counter(each.host for each in self._waiting).most_common(1)
         return next(each for each in self._waiting if each.host == host)
 
-    def forget(self, stranger: PeerConnection) -> None:
-        """Stop counting a connection that has proved who it is, or has ended."""
-        self._waiting.pop(stranger, None)
+    def forget(self, connection: PeerConnection) -> None:
+        """Remove a connection that has finished its handshake or ended."""
+        self._waiting.pop(connection, None)

@@ -1,7 +1,7 @@
-"""Logs complaints about peers: the same one once in a while, not once for every attempt.
+"""Rate-limited warnings about peers, so that a failure is not logged on every attempt.
 
-The next complaint says how many were held back. There usually is a next one, because servers keep dialling. The client
-port's `log_throttle` writes the count by itself, as a flood of clients may end.
+The next occurrence of a warning says how many were suppressed. There usually is one, because servers keep dialling. In
+contrast, the client port's `log_throttle` reports the count on a timer, because a flood of clients may stop.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ import trio
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection
 from zkstore.net.peers.frames import LINK
 
-_AGAIN_AFTER_S: Final = 30.0
-_COMPLAINTS_MAX: Final = 256
-_TURNS: Final = 3
-_TURNS_WITHIN_S: Final = 60.0
-_PATIENCE_S: Final = 2.0
+_REPEAT_INTERVAL_S: Final = 30.0
+_ENTRIES_MAX: Final = 256
+_REPLACEMENTS: Final = 3
+_REPLACEMENT_WINDOW_S: Final = 60.0
+_GRACE_S: Final = 2.0
 
 
 class PeerLog:
-    """Warns with a sentence at once, and with the same sentence again after 30 s at the earliest."""
+    """Logs a warning immediately, and suppresses its repeats for 30 seconds."""
 
     def __init__(self, logger: logging.Logger, clock: Callable[[], float] = trio.current_time) -> None:
         self._logger = logger
@@ -32,63 +32,61 @@ class PeerLog:
         self._replaced_s: dict[int, list[float]] = {}
 
     def complain(self, sentence: str, *, about: str | None = None, level: int = logging.WARNING) -> None:
-        """`about` is what makes two complaints the same, if it is not the whole sentence."""
+        """Log a line unless it is a recent repeat. `about` identifies repeats, and defaults to the whole line."""
         key = sentence if about is None else about
         now_s = self._clock()
-        next_s, held_back = self._seen.pop(key, (now_s, 0))
+        next_s, suppressed = self._seen.pop(key, (now_s, 0))
         if now_s < next_s:
-            self._seen[key] = (next_s, held_back + 1)
+            self._seen[key] = (next_s, suppressed + 1)
             return
         self._logger.log(
-            level, "%s%s", sentence, f" (and {held_back} more times since the last report)" if held_back else ""
+            level, "%s%s", sentence, f" (and {suppressed} more times since the last report)" if suppressed else ""
         )
-        self._seen[key] = (now_s + _AGAIN_AFTER_S, 0)
-        if len(self._seen) > _COMPLAINTS_MAX:  # The oldest goes; a flood from many addresses must not cost memory.
+        self._seen[key] = (now_s + _REPEAT_INTERVAL_S, 0)
+        # Evict the oldest entry, so that a flood from many addresses cannot exhaust memory.
+        if len(self._seen) > _ENTRIES_MAX:
             del self._seen[next(iter(self._seen))]
 
     def replaced(self, before: PeerConnection, now: PeerConnection) -> None:
-        """A server has called while its last connection was still open.
+        """Record that a server connected while its previous connection was still open.
 
-        That one may have been cut off unnoticed. If it keeps happening, two servers with one id are replacing each
-        other.
+        The old connection may have broken unnoticed. If this keeps happening, two servers with the same id are
+        displacing each other.
         """
         server_id, now_s = now.server_id, self._clock()
-        recent = [at_s for at_s in self._replaced_s.get(server_id, ()) if now_s - at_s < _TURNS_WITHIN_S]
-        self._replaced_s[server_id] = [*recent, now_s][-_TURNS:]
-        if len(recent) + 1 >= _TURNS:
+        recent = [at_s for at_s in self._replaced_s.get(server_id, ()) if now_s - at_s < _REPLACEMENT_WINDOW_S]
+        self._replaced_s[server_id] = [*recent, now_s][-_REPLACEMENTS:]
+        if len(recent) + 1 >= _REPLACEMENTS:
             self.complain(
-                f"two servers seem to have the id {server_id}, and connect in turns from {before.host} and "
+                f"two servers seem to have the id {server_id}, and connect alternately from {before.host} and "
                 f"{now.host}: give each its own (myid)",
                 about=f"two servers {server_id}",
             )
 
     def takes_as_usual(self, connection: PeerConnection, gone: str) -> bool:
-        """Whether a connection has ended in an ordinary way.
-
-        If so, log that quietly: there is nothing to complain of.
-        """
+        """If the connection ended for a routine reason, log that at a low level and return True."""
         if connection.reason is not None or connection.link is not None:
             return False
         if connection.stage is not ConnectionStage.GREETING:
-            # Gossip is dialled again. If the server is gone, the end of its link or its last messages are logged.
+            # Gossip is redialled. If the server is really gone, the end of its link or its last messages are logged.
             self._logger.debug("%s ended: %s", name_of(connection), gone)
             return True
         if not connection.is_dialled:
-            # A check whether the port is open is no fault.
+            # A port check is not an error.
             self._logger.info("%s ended: %s", name_of(connection), gone)
             return True
         return False
 
     def hung_up(self, connection: PeerConnection, reason: str) -> None:
-        """This server has ended a link, as `zab` asked.
+        """Log that this server closed a link at the request of `zab`.
 
-        The line is throttled, because a refused learner comes again.
+        The line is throttled, because a refused learner keeps reconnecting.
         """
         about = f"hung up on {connection.server_id}: {reason}"
         self.complain(f"{name_of(connection)} closed: {reason}", about=about, level=logging.INFO)
 
     def complain_of(self, connection: PeerConnection, reason: str) -> None:
-        """Log why a connection was ended. Strangers with the same host and reason count as one complaint."""
+        """Log why a connection was closed. Unknown peers with the same host and reason count as repeats."""
         if connection.server_id < 0:
             self.complain(f"{name_of(connection)} is refused: {reason}", about=f"{connection.host}: {reason}")
         else:
@@ -96,7 +94,7 @@ class PeerLog:
 
 
 def name_of(connection: PeerConnection) -> str:
-    """A connection's purpose, server and address, for the log."""
+    """Describe a connection's purpose, server and address for the log."""
     if connection.server_id < 0:
         return f"a connection from {connection.where} to the peer port"
     what = "the link" if connection.purpose == LINK else "gossip"
@@ -105,9 +103,9 @@ def name_of(connection: PeerConnection) -> str:
 
 
 class ReachLog:
-    """Logs which servers cannot be dialled, and when they can be reached again.
+    """Logs when a server becomes unreachable, and when it is reachable again.
 
-    Servers that start together miss each other at first, so it logs only failures that last some seconds.
+    Servers that start together fail to reach each other at first, so only failures that last some seconds are logged.
     """
 
     def __init__(self, log: PeerLog, logger: logging.Logger, clock: Callable[[], float] = trio.current_time) -> None:
@@ -115,7 +113,7 @@ class ReachLog:
         self._logger = logger
         self._clock = clock
         self._missed_since_s: dict[int, float] = {}
-        self._told: set[int] = set()
+        self._logged: set[int] = set()
 
     @property
     def missing(self) -> Set[int]:
@@ -123,15 +121,15 @@ class ReachLog:
         return self._missed_since_s.keys()
 
     def missed(self, server_id: int, where: str, error: OSError) -> None:
-        """A dial to this server has failed; the log is told once that has gone on for `_PATIENCE_S`."""
+        """Record a failed dial, and log it once the failures have lasted for `_GRACE_S`."""
         now_s = self._clock()
-        if now_s - self._missed_since_s.setdefault(server_id, now_s) >= _PATIENCE_S:
-            self._told.add(server_id)
+        if now_s - self._missed_since_s.setdefault(server_id, now_s) >= _GRACE_S:
+            self._logged.add(server_id)
             self._log.complain(f"server {server_id} at {where} cannot be reached: {error}")
 
     def reached(self, server_id: int) -> None:
-        """The server has answered a dial; the log is told if it was told of the failure."""
+        """Record a successful dial, and log it if the failure was logged."""
         self._missed_since_s.pop(server_id, None)
-        if server_id in self._told:
-            self._told.remove(server_id)
-            self._logger.info("server %d is reached again", server_id)
+        if server_id in self._logged:
+            self._logged.remove(server_id)
+            self._logger.info("server %d is reachable again", server_id)

@@ -1,18 +1,17 @@
-"""How a server proves that it belongs to the ensemble: by the ensemble's secret, which itself never travels.
+"""Mutual challenge-response authentication with the ensemble's secret. The secret itself is never sent.
 
-    the dialling side                        the accepting side
-    Hello   nonce, whether proof is demanded ->
-                                             <-  Answer  nonce
-    proofs, one for each secret it has       ->
-                                             <-  proof, refusal
+    the dialling side                             the accepting side
+    Hello: nonce, whether proof is required  ->
+                                             <-   HelloReply: nonce
+    one proof for each of its secrets        ->
+                                             <-   proof, refusal
 
-A proof is an HMAC-SHA256, with the secret as its key, over all that both sides have said before, as it was sent: their
-nonces, their ids, the server wanted and the purpose. Which side has made it is in it, too. So a proof is good for one
-connection, in one direction: it cannot be repeated, nor sent back to its maker. The side that dialled goes first:
-otherwise any caller would get a proof to try guesses on.
+A proof is an HMAC-SHA256, keyed with the secret, over the exact bytes that both sides have sent so far: their nonces,
+their ids, the requested server and the purpose. It also covers which side made it. So a proof is valid for one
+connection and one direction, and can be neither replayed nor reflected. The dialling side proves itself first, because
+otherwise any caller would obtain a proof to guess the secret against.
 
-What comes later on the connection is not protected by this: only TLS stops an attacker that can change bytes between
-two servers.
+This does not protect later messages. Only TLS stops an attacker that can modify the traffic between two servers.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from typing import Any, Final
 
 DIALLED: Final = b"the one who dialled"
 WAS_DIALLED: Final = b"the one who was dialled"
-"""The side that makes a proof."""
+"""Labels for the side that makes a proof. They are part of the HMAC's input."""
 
 _NONCE_BYTES: Final = 32
 _PROOFS_MAX: Final = 4
@@ -34,22 +33,22 @@ _PROOFS_MAX: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class EnsembleSecret:
-    """What the members of an ensemble know, and nobody else.
+    """The secret that the members of an ensemble share.
 
     Attributes:
-        texts: the secret, then others that are good as well, while an ensemble changes from one to the other.
-        is_optional: servers without proof are let in and dialled, too, while an ensemble is given its first secret.
+        texts: the current secret, followed by others that are also accepted during a rotation.
+        is_optional: servers without a proof are accepted too, while an ensemble's first secret is rolled out.
     """
 
     texts: tuple[str, ...] = field(repr=False)
     is_optional: bool = False
 
     def prove(self, side: bytes, *transcript: bytes) -> list[bytes]:
-        """One proof for each secret; `transcript` has the frames' bodies in their order."""
+        """Return one proof for each secret. `transcript` holds the bodies of the handshake frames, in order."""
         return [_proof(text, side, transcript) for text in self.texts]
 
     def fitting(self, proofs: Iterable[Any], side: bytes, *transcript: bytes) -> EnsembleSecret | None:
-        """The one secret that one of these proofs was made with; None if it is none of ours."""
+        """Return the secret that one of `proofs` was made with, or None if none of ours matches."""
         given = [proof for proof in list(proofs)[:_PROOFS_MAX] if isinstance(proof, bytes)]
         for text in self.texts:
             expected = _proof(text, side, transcript)
@@ -59,12 +58,12 @@ class EnsembleSecret:
 
 
 def new_nonce() -> bytes:
-    """A random nonce for one introduction."""
+    """Return a random nonce for one handshake."""
     return secrets.token_bytes(_NONCE_BYTES)
 
 
 def is_nonce(value: object) -> bool:
-    """Whether the other side has sent one, and so can prove itself."""
+    """Return whether `value` is a valid nonce, which means that its sender can authenticate."""
     return isinstance(value, bytes) and len(value) == _NONCE_BYTES
 
 

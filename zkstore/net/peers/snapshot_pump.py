@@ -1,4 +1,4 @@
-"""Sends a learner the whole tree, at the pace of its link, while everything else goes on."""
+"""Streams a snapshot of the tree to a learner, with flow control and without blocking the server."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from zkstore import failpoints
 from zkstore.net.peers.links import PeerLinks
 from zkstore.wire.messages import SNAPSHOT_END, SNAPSHOT_ROWS, SnapshotBegin, SnapshotEnd, SnapshotRows
 
-_BATCH_BYTES: Final = 1 << 17  # encoded in less than a millisecond, which the loop can spare
-_ROW_BYTES: Final = 16  # what a row costs beside its key and value, so that tiny rows make no huge batch
+_BATCH_BYTES: Final = 1 << 17  # small enough to encode in under a millisecond, so the event loop is not held up
+_ROW_BYTES: Final = 16  # overhead per row, so that tiny rows do not make a huge batch
 
 Row = tuple[bytes, bytes]
 
@@ -24,10 +24,10 @@ async def send_snapshot(
     rows: Iterator[Row],
     sessions: Sequence[tuple[int, int, bytes]],
 ) -> bool:
-    """Send the snapshot of `begin`: `rows` as the store hands them out, then the sessions.
+    """Send `begin`, then `rows` in the store's order, then the sessions.
 
-    `rows` is iterated in another thread, by one at a time, as it reads from the disk; what it raises is raised here,
-    and the link is then the caller's to close. Returns whether all was queued, False if the link broke meanwhile.
+    `rows` reads from disk, so it is iterated in worker threads, one at a time. Its exceptions propagate, and the caller
+    must then close the link. Return True if everything was queued, or False if the link broke.
     """
     links.send(link, begin)
     while await links.wait_for_room(link):
@@ -44,7 +44,7 @@ async def send_snapshot(
 
 
 def _next_batch(rows: Iterator[Row]) -> tuple[Row, ...]:
-    """The next rows, some 128 KiB or one that is longer; none at the end."""
+    """Return the next batch of about 128 KiB (more if a row is larger), or no rows at the end."""
     batch: list[Row] = []
     size = 0
     for row in rows:

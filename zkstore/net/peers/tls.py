@@ -1,8 +1,8 @@
-"""TLS between two servers, as bytes in and bytes out: each shows a certificate and checks the other's.
+"""Mutual TLS between two servers, over memory buffers.
 
-A certificate proves that the ensemble's authority (ssl.quorum.trustStore.location) vouches for its owner. The side that
-dialled compares its `CertificateNames` here with the host that it wanted. The side that accepted learns from the
-introduction which server is calling, and `calls.Vouching` compares then.
+A certificate proves that the ensemble's authority (ssl.quorum.trustStore.location) trusts its holder. The dialling side
+checks here that the certificate matches the dialled host. The accepting side learns the caller's id only from its
+Hello, so `connector.HostnameVerifier` checks the certificate then.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.errors import ProtocolError
 from zkstore.net.tls_channel import TlsChannel
 
-_COMPLAINTS: Final = {
+_ERROR_MESSAGES: Final = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the other server shows no certificate (ssl.quorum.keyStore.location there)",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the other server wants a certificate (ssl.quorum.keyStore.location)",
     "WRONG_VERSION_NUMBER": "the other side does not speak TLS; here it must (sslQuorum=true on all servers)",
@@ -30,14 +30,14 @@ _COMPLAINTS: Final = {
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the other server does not accept our certificate",
 }
 _NAMES_SHOWN_MAX: Final = 8
-"""A refusal that names them has to fit into `PEER_HELLO_BYTES_MAX`; some certificates are for a hundred hosts."""
+"""A refusal that lists the names must fit in `PEER_HELLO_BYTES_MAX`, and some certificates cover a hundred hosts."""
 
 
 class CertificateNames(NamedTuple):
-    """The hosts that a certificate is for: names in lower case, and addresses.
+    """The hosts that a certificate covers: lower-case names, and IP addresses.
 
-    As in Apache ZooKeeper, these are the host names and addresses among the subject's alternative names, or its common
-    name if there are none. An asterisk stands for any part of one label.
+    As in Apache ZooKeeper, these are the DNS and IP entries among the subject alternative names, or the common name if
+    there are none. An asterisk matches any part of one label.
     """
 
     hosts: tuple[str, ...]
@@ -45,11 +45,11 @@ class CertificateNames(NamedTuple):
 
     @classmethod
     def of(cls, certificate: Mapping[str, Any]) -> CertificateNames:
-        """Of what `ssl` tells of a certificate that was verified."""
+        """Extract the names from a verified certificate, as `ssl` returns it from `getpeercert`."""
         alternatives = certificate.get("subjectAltName", ())
         hosts = [value for kind, value in alternatives if kind == "DNS"]
         addresses = [address_of(value) for kind, value in alternatives if kind == "IP Address"]
-        if not hosts and not addresses:  # What else may stand there, such as a mail address or a URI, names no host.
+        if not hosts and not addresses:  # Other entries, such as email addresses and URIs, do not name a host.
             parts = [part for parts in certificate.get("subject", ()) for part in parts]
             hosts = [value for kind, value in parts if kind == "commonName"][-1:]
         return cls(
@@ -58,7 +58,7 @@ class CertificateNames(NamedTuple):
         )
 
     def fit(self, host: str) -> bool:
-        """Whether it is for this host name or address."""
+        """Return whether the certificate covers this host name or address."""
         address = address_of(host)
         if address is not None:
             return address in self.addresses or host in self.hosts
@@ -72,7 +72,7 @@ class CertificateNames(NamedTuple):
 
 
 def address_of(host: str) -> IPv4Address | IPv6Address | None:
-    """The IP address that `host` is; None for a name."""
+    """Parse `host` as an IP address, or return None if it is a name."""
     try:
         return ip_address(host.strip().partition("%")[0])
     except ValueError:
@@ -92,16 +92,17 @@ def _in_ascii(host: str) -> str:
 
 
 class PeerTls(TlsChannel):
-    """One connection's TLS; once it is established, both have proved themselves.
+    """The TLS state of one peer connection. Once it is established, both sides are authenticated.
 
-    `wanted`: what the other side's certificate may be for, at the side that has dialled; nothing is compared without.
+    On the dialling side, the other certificate must match one of the hosts in `wanted`. If that is empty, it is not
+    checked.
 
     Attributes:
-        names: what the other side's certificate is for; None until it has shown it.
+        names: the names in the other side's certificate, or None until it has been presented.
     """
 
-    _other = "the other server"
-    _complaints = _COMPLAINTS
+    _other_side = "the other server"
+    _error_messages = _ERROR_MESSAGES
 
     __slots__ = ("_wanted", "names")
 
@@ -114,10 +115,10 @@ class PeerTls(TlsChannel):
         """Begin the handshake on the dialling side; `outgoing` then has the bytes to send."""
         self.unseal(b"")
 
-    def _take_certificate(self, certificate: bytes | None) -> None:
+    def _check_certificate(self, certificate: bytes | None) -> None:
         self.names = CertificateNames.of(self._tls.getpeercert() or {})
         if self._wanted and not any(map(self.names.fit, self._wanted)):
-            self.is_established = False  # Nothing that is queued may go to this unknown server.
+            self.is_established = False  # Queued messages must not be sent to an unverified server.
             raise ProtocolError(
                 f"TLS: the other server's certificate is for {self.names}, not for {' or '.join(self._wanted)}: give "
                 "it one that names the host of its server line, or set ssl.quorum.hostnameVerification=false to accept "

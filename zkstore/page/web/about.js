@@ -1,9 +1,9 @@
-import { ask, order } from "./api.js";
+import { apiGet, apiPost } from "./api.js";
 import { choice, dialog, field } from "./dialog.js";
 import { h } from "./dom.js";
 
 /**
- * What this server is, and who we are to it.
+ * The server's name and release, and the current user's identity and rights.
  * @typedef {{name: string, release: string, is_live: boolean, may_write: boolean, sees_past: boolean, has_old_token: boolean,
  *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number}} About
  */
@@ -24,19 +24,19 @@ export const about = {
 };
 
 export async function learn() {
-  Object.assign(about, await ask("about"));
+  Object.assign(about, await apiGet("about"));
 }
 
 /** @param {object} who */
 async function become(who) {
-  await order("login", who);
+  await apiPost("login", who);
   location.reload();
 }
 
-/** How the user who runs the server gets in. */
-export const ownersWay = () => ["If you run this server, open the link that ", h("code", {}, "zkstore link"), " prints on its machine."];
+/** The instructions for logging in as the server's owner. */
+export const ownerHint = () => ["If you run this server, open the link that ", h("code", {}, "zkstore link"), " prints on its machine."];
 
-/** Ask for a log-in; the page then reloads with what that user may see. */
+/** Show the login dialog. After a login, the page reloads with the new user's rights. */
 export function logIn() {
   const name = h("input", { name: "user", autocomplete: "username" });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password" });
@@ -47,7 +47,7 @@ export function logIn() {
     does: "Log in",
     isDraft: false,
     body: [
-      h("p", { class: "box" }, ...ownersWay()),
+      h("p", { class: "box" }, ...ownerHint()),
       field("Method", scheme),
       field("User", name),
       field("Password", password),
@@ -57,6 +57,6 @@ export function logIn() {
 }
 
 export async function logOut() {
-  await order("logout");
+  await apiPost("logout");
   location.reload();
 }

@@ -1,4 +1,4 @@
-/** Questions to the server. Every answer is JSON; an error has a sentence for people and a name for us. */
+/** The client for the server's JSON API. An error response has a message for the user, and a `kind` for code. */
 import { compare } from "./clock.js";
 
 export class ApiError extends Error {
@@ -10,32 +10,32 @@ export class ApiError extends Error {
   }
 }
 
-/** Answers that have come with the page, by their addresses. Each is good for once, and for the first view. @type {Map<string, any>} */
-const brought = new Map(Object.entries(JSON.parse(document.getElementById("answers")?.textContent || "{}")));
+/** The responses embedded in the HTML, by URL. Each is used once, and only for the first view. @type {Map<string, any>} */
+const preloaded = new Map(Object.entries(JSON.parse(document.getElementById("answers")?.textContent || "{}")));
 
 /**
  * @param {string} name
- * @param {Record<string, string | number | undefined>} [query] what is undefined or "" is left out
+ * @param {Record<string, string | number | undefined>} [query] values that are undefined or "" are omitted
  * @param {AbortSignal} [signal]
  * @returns {Promise<any>}
  */
-export async function ask(name, query = {}, signal) {
+export async function apiGet(name, query = {}, signal) {
   const url = address(name, query);
-  const known = brought.get(url);
-  if (known) brought.delete(url);
+  const known = preloaded.get(url);
+  if (known) preloaded.delete(url);
   return known ?? answer(await send(url, { signal }));
 }
 
-/** What came with the page gets old. */
-export const forgetBrought = () => brought.clear();
+/** Discard the unused embedded responses, which would become stale. */
+export const clearPreloaded = () => preloaded.clear();
 
-/** Send a file as it is. @param {string} name @param {Record<string, string>} query @param {Blob} file @returns {Promise<any>} */
-export async function deliver(name, query, file) {
+/** Post a file as the raw request body. @param {string} name @param {Record<string, string>} query @param {Blob} file @returns {Promise<any>} */
+export async function upload(name, query, file) {
   return answer(await send(address(name, query), { method: "POST", body: file }));
 }
 
 /** @param {string} name @param {object} [body] @returns {Promise<any>} */
-export async function order(name, body = {}) {
+export async function apiPost(name, body = {}) {
   const headers = { "Content-Type": "application/json" };
   return answer(await send(address(name, {}), { method: "POST", headers, body: JSON.stringify(body) }));
 }
@@ -48,7 +48,7 @@ export function address(name, query) {
 }
 
 /**
- * An answer that comes line by line.
+ * Fetch a response of JSON lines, and pass each value to `take` as it arrives.
  * @param {string} name
  * @param {Record<string, string | number | undefined>} query
  * @param {AbortSignal} signal
@@ -92,7 +92,7 @@ async function answer(response) {
   return value;
 }
 
-/** A znode's data, however long. @param {string} path @param {string} at @returns {Promise<Uint8Array<ArrayBuffer>>} */
+/** Fetch a znode's complete data. @param {string} path @param {string} at @returns {Promise<Uint8Array<ArrayBuffer>>} */
 export async function wholeData(path, at) {
   const response = await send(address("data", { path, at }), {});
   if (!response.ok) await answer(response);
@@ -100,8 +100,8 @@ export async function wholeData(path, at) {
 }
 
 /**
- * Have the browser save what is at an address. Of an answer that is an error it says no more than that the download failed,
- * so the server is asked first, and its error is thrown. @param {string} url @param {string} name of the file; "" for the server's
+ * Download a URL as a file. For an error response the browser would only say that the download failed, so check the URL
+ * first and throw the server's error. @param {string} url @param {string} name the file name, or "" to use the server's
  */
 export async function saveFile(url, name) {
   if (!(await send(url, { method: "HEAD" })).ok) await answer(await send(url, {}));

@@ -1,13 +1,13 @@
 import { about } from "./about.js";
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
+import { counted, exactTime, passed, size, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { orWhyNot } from "./instead.js";
-import { News } from "./news.js";
-import { here, link } from "./place.js";
+import { fillOrExplain } from "./fallbacks.js";
+import { here, link } from "./router.js";
+import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
-import { counted, exactTime, passed, size, time } from "./words.js";
-import { doing, takeBack } from "./writes.js";
+import { doing, undo } from "./writes.js";
 import { crumbs } from "./znode.js";
 
 const NAMES = /** @type {Record<string, string>} */ ({
@@ -20,26 +20,26 @@ const NAMES = /** @type {Record<string, string>} */ ({
 });
 const WHAT = /** @type {Record<string, string>} */ ({ created: "new", deleted: "deleted", data: "data", acl: "ACL", "made anew": "recreated" });
 
-/** Changes of a txn that are listed without a click. */
+/** How many of a txn's changes are listed before the rest are collapsed. */
 const SHOWN = 5;
 
-/** What has happened at and below a znode: txn by txn, or between a moment and now. */
+/** The changes at and below a znode: either txn by txn, or between a point in time and now. */
 export class ChangesView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Changes" });
-    this.news = new News(1000);
+    this.news = new TxnFeed(1000);
   }
 
-  /** What has happened since goes on top of the list. @param {{zxid?: string}} facts */
+  /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
   hear(facts) {
     return this.news.hear(facts, async (found, { list }) => {
-      if (!found.is_all) return this.show(here()); // more than one answer holds
+      if (!found.is_all) return this.show(here()); // too many for one response
       if (found.txns.length) list.querySelector(":scope > p")?.remove();
       list.prepend(...found.txns.map(txnShown));
     });
   }
 
-  /** @param {import("./place.js").Place} place */
+  /** @param {import("./router.js").Place} place */
   async show(place) {
     this.news.known = null;
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
@@ -49,20 +49,20 @@ export class ChangesView {
       h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place)),
       list,
     );
-    await orWhyNot(list, "the changes", () => (place.at ? this.between(list, place) : this.txns(list, place.path, "")));
+    await fillOrExplain(list, "the changes", () => (place.at ? this.between(list, place) : this.txns(list, place.path, "")));
   }
 
-  /** @param {import("./place.js").Place} place */
+  /** @param {import("./router.js").Place} place */
   undoHour(place) {
     if (!about.may_write) return null;
     const text = place.at ? "Undo all of this" : "Undo the last hour";
-    const since = () => place.at || `@${serverNow() - 3600_000}`; // of the click: the view may have been open for long
-    return button({ icon: "undo", text, onclick: doing(() => takeBack(`${text} below ${place.path}`, { what: "since", path: place.path, at: since() })) });
+    const since = () => place.at || `@${serverNow() - 3600_000}`; // computed on click, as the view may be old
+    return button({ icon: "undo", text, onclick: doing(() => undo(`${text} below ${place.path}`, { what: "since", path: place.path, at: since() })) });
   }
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async txns(list, path, before) {
-    const found = await ask("txns", { path, before });
+    const found = await apiGet("txns", { path, before });
     list.querySelectorAll(":scope > .further, :scope > p").forEach((each) => each.remove());
     list.append(...found.txns.map(txnShown));
     if (!before && list.isConnected) this.news.known = { list, path, zxid: found.until };
@@ -70,9 +70,9 @@ export class ChangesView {
     if (!found.is_all) list.append(button({ text: "Show older changes", kind: "further", onclick: doing(() => this.txns(list, path, found.before)) }));
   }
 
-  /** @param {HTMLElement} list @param {import("./place.js").Place} place */
+  /** @param {HTMLElement} list @param {import("./router.js").Place} place */
   async between(list, place) {
-    const found = await ask("changes", { path: place.path, since: place.at });
+    const found = await apiGet("changes", { path: place.path, since: place.at });
     fill(
       list,
       h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${counted(found.changes.length, "znode differs", "znodes differ")} from ${found.since} to ${found.until}`),
@@ -117,6 +117,6 @@ function txnShown(txn) {
       who(txn),
     ),
     h("a", { class: "zxid", href: link({ view: "tree", at: txn.zxid }), title: "See the tree then" }, txn.zxid),
-    about.may_write ? button({ icon: "undo", label: "Undo this", onclick: doing(() => takeBack(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
+    about.may_write ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
   );
 }

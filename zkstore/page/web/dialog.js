@@ -1,16 +1,16 @@
 import { button, fill, h } from "./dom.js";
 
 /**
- * A dialog that asks for something. It stays open, and shows the error, when `act` fails.
+ * Open a modal form. If `act` fails, the dialog stays open and shows the error.
  * @param {object} what
  * @param {string} what.title
  * @param {(Element | null)[]} what.body
- * @param {string} [what.does] on the button
+ * @param {string} [what.does] the label of the submit button
  * @param {boolean} [what.isDangerous]
- * @param {string} [what.declines] on the button that closes it
+ * @param {string} [what.declines] the label of the cancel button
  * @param {boolean} [what.isWide]
- * @param {boolean} [what.isDraft] what is typed into it is not thrown away without a question
- * @param {() => Promise<any>} [what.act] without it there is nothing but to close; what returns false leaves the dialog open
+ * @param {boolean} [what.isDraft] ask for confirmation before discarding typed input
+ * @param {() => Promise<any>} [what.act] runs on submit, and returns false to keep the dialog open; without it, there is only Close
  * @returns {HTMLDialogElement}
  */
 export function dialog({ title, body, does = "Save", declines = "Cancel", isDangerous = false, isWide = false, isDraft = true, act }) {
@@ -31,7 +31,7 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
       "aria-label": title,
       onclose: () => element.remove(),
       oninput: () => element.classList.toggle("written", isDraft),
-      // Browsers let a page refuse `cancel` only once in a row, so the key is heard too. File fields also send `cancel`.
+      // A page may block `cancel` only once in a row, so handle the key too. File inputs also fire `cancel`.
       onkeydown: (/** @type {KeyboardEvent} */ event) => event.key === "Escape" && !event.isComposing && dismiss(event),
       oncancel: (/** @type {Event} */ event) => event.target === element && event.cancelable && dismiss(event),
     },
@@ -42,7 +42,7 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
         onsubmit: async (/** @type {SubmitEvent} */ event) => {
           event.preventDefault();
           if (yes.ariaDisabled) return;
-          yes.ariaDisabled = "true"; // a button that is really disabled loses the focus
+          yes.ariaDisabled = "true"; // a button with `disabled` would lose the focus
           fill(wrong);
           try {
             if ((await act?.()) !== false) element.close();
@@ -65,10 +65,10 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
 }
 
 /**
- * A dialog over another one, which stays open, with all that was written there, until this one has been done.
- * @param {Parameters<typeof dialog>[0]} what @returns {Promise<boolean>} whether it was
+ * Open a confirmation dialog on top of another one, which keeps its input in the meantime.
+ * @param {Parameters<typeof dialog>[0]} what @returns {Promise<boolean>} whether the user confirmed and `act` succeeded
  */
-export function agreed(what) {
+export function confirmDialog(what) {
   return new Promise((resolve) => {
     let isDone = false;
     const act = async () => (isDone = (await what.act?.()) !== false);
@@ -76,7 +76,7 @@ export function agreed(what) {
   });
 }
 
-/** After a navigation, close what is open, unless it holds text that the user has typed. */
+/** Close the open dialogs after a navigation, except those with unsaved input. */
 export function leave() {
   for (const element of document.querySelectorAll("dialog[open]:not(.written)")) /** @type {HTMLDialogElement} */ (element).close();
 }
@@ -87,8 +87,8 @@ export function field(label, control, hint) {
 }
 
 /**
- * @param {Record<string, string>} choices shown text by value @param {string} name
- * @param {string} chosen one that is not among them is added: a browser would show the first one in its place
+ * @param {Record<string, string>} choices the labels, by value @param {string} name
+ * @param {string} chosen is added if it is not a choice, because the browser would otherwise select the first one
  */
 export function choice(choices, chosen, name) {
   const all = Object.hasOwn(choices, chosen) ? choices : { ...choices, [chosen]: chosen };
@@ -99,14 +99,14 @@ export function choice(choices, chosen, name) {
   );
 }
 
-/** Say something for a few seconds. @param {string} text @param {boolean} [isWrong] */
+/** Show a notification for a few seconds. @param {string} text @param {boolean} [isWrong] */
 export function note(text, isWrong = false) {
   const element = h("div", { class: `note ${isWrong ? "wrong" : ""}` }, text);
   document.getElementById("notes")?.append(element);
   setTimeout(() => element.remove(), isWrong ? 9000 : 4000);
 }
 
-/** Do something that a button asks for, and say what went wrong. @param {() => Promise<any>} act */
+/** Run an action, and show its error as a notification. @param {() => Promise<any>} act */
 export async function attempt(act) {
   try {
     return await act();

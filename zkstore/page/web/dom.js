@@ -1,10 +1,10 @@
-/** Elements made in one line. Text is always text: nothing here reads HTML. */
+/** Helpers for building DOM elements. Strings always become text nodes, and are never parsed as HTML. */
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 
 /**
  * @param {string} tag
- * @param {Record<string, any>} [props] on* are listeners, class and attributes as in HTML; null and false are left out
+ * @param {Record<string, any>} [props] on* are event listeners, and the rest are attributes; null and false are omitted
  * @param {...(Child | Child[])} children
  * @returns {any}
  */
@@ -17,7 +17,7 @@ export function h(tag, props = {}, ...children) {
 
 /**
  * @param {Element} element
- * @param {...(Child | Child[])} children what it holds from now on
+ * @param {...(Child | Child[])} children replace the element's content
  */
 export function fill(element, ...children) {
   element.replaceChildren(...fit(children));
@@ -51,7 +51,7 @@ export function svg(tag, props = {}, ...children) {
   return element;
 }
 
-/** Lines on a field of 20 by 20. */
+/** SVG paths in a 20 by 20 view box. */
 const ICONS = {
   tree: "M5 4v9a2 2 0 0 0 2 2h4M5 9h6M14 9h1M14 15h1",
   changes: "M4 6h12M4 10h8M4 14h10",
@@ -78,7 +78,7 @@ export function icon(name) {
 }
 
 /**
- * A button with an icon, a text, or both; `label` is read aloud and shown on hover where there is no text.
+ * Return a button with an icon, a text, or both. Without a text, `label` is the tooltip and the accessible name.
  * @param {{icon?: keyof typeof ICONS, text?: string, label?: string, kind?: string, onclick?: (event: Event) => any, disabled?: boolean, type?: string, title?: string}} what
  * @returns {HTMLButtonElement}
  */

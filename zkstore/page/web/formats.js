@@ -1,4 +1,4 @@
-/** What data is, told by its bytes, and how it is best shown. */
+/** Detects the format of a znode's data, validates it, and renders it as text. */
 
 /** @typedef {"text" | "json" | "yaml" | "xml" | "hex" | "base64" | "gzip"} Format */
 
@@ -8,7 +8,7 @@ const DECODER = new TextDecoder("utf-8", { fatal: true });
 const BINARY = /[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]/;
 const YAML_KEY = /^\s*(- )?[\p{L}\p{M}\p{N}_."'/ -]+:(\s|$)/u;
 
-/** @param {Uint8Array} data @returns {string | null} null where it is no text */
+/** @param {Uint8Array} data @returns {string | null} null if the data is binary */
 export function text(data) {
   try {
     const found = DECODER.decode(data);
@@ -18,7 +18,7 @@ export function text(data) {
   }
 }
 
-/** Some editors begin each text with one. @param {Uint8Array} data */
+/** Return whether the data starts with a UTF-8 byte-order mark, which some editors add. @param {Uint8Array} data */
 export function hasByteOrderMark(data) {
   return data[0] === 0xef && data[1] === 0xbb && data[2] === 0xbf;
 }
@@ -29,18 +29,18 @@ export function recognise(data) {
   const found = text(data);
   if (found === null) return "hex";
   const begin = found.trimStart();
-  if (/^[[{]/.test(begin) && !flaw("json", found)) return "json";
-  if (begin.startsWith("<") && !flaw("xml", found)) return "xml";
+  if (/^[[{]/.test(begin) && !syntaxError("json", found)) return "json";
+  if (begin.startsWith("<") && !syntaxError("xml", found)) return "xml";
   const lines = found.split("\n").filter((line) => line.trim() && !/^\s*#|^(---|\.\.\.)\s*$/.test(line));
   const isYaml = (lines.length > 1 || (lines.length && /^---\s/.test(begin))) && lines.filter((line) => YAML_KEY.test(line) || /^\s*- /.test(line)).length > lines.length * 0.7;
-  return isYaml && !flaw("yaml", found) ? "yaml" : "text";
+  return isYaml && !syntaxError("yaml", found) ? "yaml" : "text";
 }
 
 /**
- * What is wrong with a text that is to be of a format; "" if nothing is.
+ * Return the text's syntax error in this format, or "" if there is none.
  * @param {Format} format @param {string} found @returns {string}
  */
-export function flaw(format, found) {
+export function syntaxError(format, found) {
   if (format === "json") {
     try {
       JSON.parse(found);
@@ -53,11 +53,11 @@ export function flaw(format, found) {
     const wrong = new DOMParser().parseFromString(found, "application/xml").querySelector("parsererror");
     return wrong ? (wrong.textContent ?? "").split("\n").slice(0, 2).join(" ").trim() : "";
   }
-  return format === "yaml" ? yamlFlaw(found) : "";
+  return format === "yaml" ? yamlError(found) : "";
 }
 
-/** The mistakes that people make in YAML; not all there can be. @param {string} found @returns {string} */
-function yamlFlaw(found) {
+/** Detect two common YAML mistakes: tabs and duplicate keys. This is not a full parser. @param {string} found @returns {string} */
+function yamlError(found) {
   /** @type {Map<number, Set<string>>} */
   const keys = new Map();
   let blockIndent = -1;
@@ -82,7 +82,7 @@ function yamlFlaw(found) {
 }
 
 /**
- * Data as it is shown in a format. Rejects where it is none.
+ * Render data in a format. Rejects if the data is not valid in that format.
  * @param {Uint8Array<ArrayBuffer>} data @param {Format} format @returns {Promise<string>}
  */
 export async function show(data, format) {
@@ -95,14 +95,14 @@ export async function show(data, format) {
   }
   const found = text(data);
   if (found === null) throw new Error("This data is not text. Choose hex to see its bytes.");
-  const wrong = flaw(format, found);
+  const wrong = syntaxError(format, found);
   if (wrong) throw new Error(`This is not valid ${format.toUpperCase()}: ${wrong}`);
   return format === "json" ? pretty(found) : found;
 }
 
 /**
- * Two values as texts to be compared. Where those that people read best are the same, though the data is not, they are
- * told closer to the bytes.
+ * Render two values as text for a diff. If their most readable renderings are equal, fall back to plain text and then
+ * to hex, so that a difference in the bytes stays visible.
  * @param {Uint8Array<ArrayBuffer>} before @param {Uint8Array<ArrayBuffer>} after @returns {Promise<[string, string]>}
  */
 export async function comparable(before, after) {
@@ -111,14 +111,14 @@ export async function comparable(before, after) {
       const [old, young] = [await show(before, format || recognise(before)), await show(after, format || recognise(after))];
       if (old !== young) return [old, young];
     } catch {
-      // It cannot be read so.
+      // The data is not valid in this format, so try the next.
     }
   }
   return [hex(before), hex(after)];
 }
 
 /**
- * What is in a gzip: of one that breaks off, as much as there is.
+ * Decompress gzip data. If it is truncated, return as much as can be read.
  * @param {Uint8Array<ArrayBuffer>} data @returns {Promise<{inner: Uint8Array, isWhole: boolean}>}
  */
 async function unpacked(data) {
@@ -139,7 +139,7 @@ async function unpacked(data) {
 const tokens = (json) => json.match(/"(?:\\.|[^"\\])*"|[{}[\],:]|[^\s{}[\],:"]+/g) ?? [];
 
 /**
- * JSON on one line, with the blanks that `model` has after colons and commas, and at its end.
+ * Format JSON on one line, copying the whitespace that `model` has after colons and commas, and at its end.
  * @param {string} json @param {string} model
  */
 export function oneLine(json, model) {
@@ -151,8 +151,8 @@ export function oneLine(json, model) {
 }
 
 /**
- * JSON with a line for each value. Numbers and the order of keys stay as they were written: to parse and write them
- * again would round long numbers.
+ * Indent JSON with one value per line. This works on tokens to preserve numbers and key order, because parsing and
+ * serialising would round large numbers.
  * @param {string} found @returns {string}
  */
 export function pretty(found) {

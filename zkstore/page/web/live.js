@@ -1,16 +1,16 @@
-import { order } from "./api.js";
+import { apiPost } from "./api.js";
 
 const HOLDS = "holds-ephemerals";
 
-/** Of the six connections that a browser has to a server, so many may be kept by its windows. */
+/** A browser allows six connections per server. These localStorage slots let its tabs keep four of them open. */
 const PLACES = ["listener-1", "listener-2", "listener-3", "listener-4"];
-/** A window that has been silent for this long counts as closed. */
+/** A tab that has not renewed its slot for this long counts as closed. */
 const GONE_MS = 5000;
-/** How long a window without a place listens, and how long it rests after that. */
+/** How long a tab without a slot stays connected, and how long it then waits. */
 const VISIT_MS = 500;
 const REST_MS = 4000;
 
-/** What all windows see; null where the browser keeps nothing for anybody. */
+/** The storage that all tabs share, or null if the browser blocks it. */
 const shared = (() => {
   try {
     return localStorage;
@@ -19,14 +19,14 @@ const shared = (() => {
   }
 })();
 
-/** This tab has made an ephemeral znode, which lives as long as a page listens. */
+/** Keep this tab connected even when hidden, because the ephemeral znode that it created needs an open stream. */
 export const hold = () => sessionStorage.setItem(HOLDS, "yes");
 
 /**
- * Hears of changes as they happen. After a lost connection it says again what it knows, and hears what it missed.
+ * Receives live updates as server-sent events. After a reconnect, it resends what it knows and gets the missed changes.
  *
- * A browser has six connections to a server for all its tabs, and would wait for ever for a seventh. So a tab listens while
- * it is seen, and where more than four are, the others only look in every few seconds.
+ * All tabs share the browser's six connections to a server, and a seventh request would wait forever. So a tab stays
+ * connected only while it is visible. If more than four are visible, the others connect briefly every few seconds.
  */
 export class Live {
   /**
@@ -51,7 +51,7 @@ export class Live {
     this.takeTurns();
   }
 
-  /** Take a place, or say that ours is still taken. @returns {boolean} whether there is one for us */
+  /** Claim or renew a slot. @returns {boolean} whether this tab has one */
   hasPlace() {
     if (!shared) return true;
     const taken = PLACES.map((place) => (shared.getItem(place) ?? "").split(" "));
@@ -65,7 +65,7 @@ export class Live {
     for (const place of PLACES) if (shared?.getItem(place)?.startsWith(this.id)) shared.removeItem(place);
   }
 
-  /** Listen, or leave the connection to others. */
+  /** Connect, or release the connection if the tab is hidden. */
   takeTurns() {
     if (document.hidden && !sessionStorage.getItem(HOLDS)) {
       this.stop();
@@ -98,7 +98,7 @@ export class Live {
     });
     source.addEventListener("error", () => {
       onState(false);
-      if (source.readyState === EventSource.CLOSED) setTimeout(beginAnew, 3000);
+      if (source.readyState === EventSource.CLOSED) setTimeout(reloadWhenIdle, 3000);
     });
     source.addEventListener("change", (event) => onChange(JSON.parse(event.data)));
     source.addEventListener("facts", (event) => {
@@ -108,7 +108,7 @@ export class Live {
     return source;
   }
 
-  /** These znodes are shown now. @param {Record<string, any>} znodes path to what is known of each, null for nothing */
+  /** Set the watched znodes. @param {Record<string, any>} znodes each path's last known Stat fields, or null if it is missing */
   show(znodes) {
     this.known = znodes;
     clearTimeout(this.waiting);
@@ -118,15 +118,15 @@ export class Live {
   async say() {
     if (this.source?.readyState !== EventSource.OPEN) return;
     try {
-      await order("show", { id: this.id, znodes: this.known, turn: ++this.turns });
+      await apiPost("show", { id: this.id, znodes: this.known, turn: ++this.turns });
     } catch {
-      // The next connection says it again.
+      // The list is sent again on the next connection.
     }
   }
 }
 
-/** Load the page again, but not while the user writes something that would be lost. */
-function beginAnew() {
-  if (document.querySelector("dialog[open]")) setTimeout(beginAnew, 1000);
+/** Reload the page once no dialog is open, so that the user's input is not lost. */
+function reloadWhenIdle() {
+  if (document.querySelector("dialog[open]")) setTimeout(reloadWhenIdle, 1000);
   else location.reload();
 }

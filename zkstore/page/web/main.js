@@ -1,19 +1,19 @@
 import { about, learn, logIn, logOut } from "./about.js";
-import { forgetBrought } from "./api.js";
+import { clearPreloaded } from "./api.js";
 import { ChangesView } from "./changes.js";
+import { DeletedView } from "./deleted.js";
 import { attempt, dialog, leave, note } from "./dialog.js";
+import { join, nameOf, parentOf, renewTimes } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
-import { GoneView } from "./gone.js";
-import { tellLimits } from "./instead.js";
+import { showLimits } from "./fallbacks.js";
 import { Live } from "./live.js";
-import { go, here, link, ROOT_TAB } from "./place.js";
 import { RecipesView } from "./recipes.js";
+import { go, here, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { ServersView } from "./servers.js";
 import { SessionsView } from "./sessions.js";
 import { Timeline } from "./timeline.js";
 import { Tree } from "./tree.js";
-import { join, nameOf, parentOf, renewTimes } from "./words.js";
 import { create, doing, edit, isEcho, remove } from "./writes.js";
 import { crumbs, ZnodePane } from "./znode.js";
 
@@ -44,17 +44,17 @@ let live = null;
 const pane = new ZnodePane();
 const tree = new Tree(() => watch());
 let shown = Promise.resolve();
-/** The znode that is shown has changed while a dialog was open. */
+/** Whether the displayed znode changed while a dialog was open. */
 let isBehind = false;
 const limits = { isOffline: false, lostLogIn: "" };
 const timeline = new Timeline(() => shown);
 const search = new Search();
-const views = { changes: new ChangesView(), gone: new GoneView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
+const views = { changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
 const state = h("span", { class: "state", role: "status" });
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const treeView = h("div", { class: "split" }, h("aside", { "aria-label": "Tree" }, tree.element), pane.element);
 
-/** Have the server tell of what is on the screen. */
+/** Register the visible znodes for live updates. */
 function watch() {
   const { at, view } = here();
   if (!live) return;
@@ -74,7 +74,7 @@ function top() {
       h("a", { href: link({ view: name, at: name === "gone" ? "" : here().at }), "aria-current": name === view ? "page" : null, title: text }, icon(name), h("span", {}, text)))),
     search.element,
     state,
-    button({ icon: "sun", label: "Light or dark", onclick: changeLight }),
+    button({ icon: "sun", label: "Light or dark", onclick: toggleTheme }),
     !about.is_live ? null : about.who.length ? button({ text: about.who[0], kind: "who", title: `Log out ${about.who.join(", ")}`, onclick: () => attempt(logOut) }) : button({ text: "Log in", kind: "who", onclick: logIn }),
   );
 }
@@ -82,7 +82,7 @@ function top() {
 async function show() {
   const place = here();
   top();
-  tellLimits(limits);
+  showLimits(limits);
   timeline.draw();
   document.title = `${place.view === "tree" ? place.path : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
   main.classList.toggle("has-znode", place.path !== "/" || Boolean(place.tab));
@@ -104,15 +104,15 @@ async function hear({ path, what }) {
     const isNews = what === "data" && !isBehind && !isEcho(pane.readAt);
     const tell = () => note(`${nameOf(path)} has changed`);
     isBehind = document.querySelector("dialog[open]") !== null;
-    if (isBehind) return isNews ? tell() : undefined; // to say now what is known would have the same told again
-    const known = pane.znode?.stat.mzxid; // perhaps read since the change: then nothing on the screen is news
+    if (isBehind) return isNews ? tell() : undefined; // registering the stale Stat would repeat the event
+    const known = pane.znode?.stat.mzxid; // it may have been read after the change, and then needs no notice
     await (what === "children" ? pane.renew() : pane.show(here()));
     if (isNews && pane.znode?.stat.mzxid !== known) tell();
   }
   watch();
 }
 
-/** Show what has changed behind a dialog. */
+/** Show the changes that arrived while a dialog was open. */
 async function catchUp() {
   if (!isBehind || document.querySelector("dialog[open]")) return;
   isBehind = false;
@@ -121,10 +121,10 @@ async function catchUp() {
 }
 
 /**
- * The server was away, or may have been while nobody saw this page. It may know other znodes now, and it has forgotten
- * all log-ins. @param {boolean} wasAway
+ * Refresh after a reconnect. The server may have restarted, even while this tab was hidden, which can change the znodes
+ * and ends all logins. @param {boolean} wasAway
  */
-async function comeBack(wasAway) {
+async function refreshAfterReconnect(wasAway) {
   const who = about.who.join(", ");
   await learn();
   if (who === about.who.join(", ") && !wasAway) return;
@@ -147,8 +147,8 @@ function learnFacts(facts) {
   state.title = `${about.name}, zkstore ${about.release}, ${facts.zxid ?? ""}`;
 }
 
-/** The choice is kept in a cookie, which comes back with the page. To ask the browser for it would hold up the first view. */
-function changeLight() {
+/** Toggle the theme. It is kept in a cookie, because reading browser storage would delay the first view. */
+function toggleTheme() {
   const { light } = document.documentElement.dataset;
   const isDark = light ? light === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
   const next = isDark ? "light" : "dark";
@@ -156,7 +156,7 @@ function changeLight() {
   document.cookie = `light=${next}; path=/; max-age=31536000; samesite=strict`;
 }
 
-/** The key's label, also on keyboards of another script, or with digits only under Shift. @param {KeyboardEvent} event */
+/** Return the key's Latin label, for layouts with another script or with digits only under Shift. @param {KeyboardEvent} event */
 function latin({ key, code, shiftKey }) {
   const [, letter, digit] = /^(?:Key([A-Z])|Digit(\d))$/.exec(code) ?? [];
   return shiftKey ? "" : letter && key > "\x7f" ? letter.toLowerCase() : (digit ?? "");
@@ -206,21 +206,21 @@ async function begin() {
   if (about.demands_log_in) logIn();
   shown = show();
   await shown;
-  doEarlyClick();
-  forgetBrought();
+  replayEarlyClick();
+  clearPreloaded();
   await painted();
-  if (about.demands_log_in) return; // the server would refuse to tell of changes, which looks like a lost connection
+  if (about.demands_log_in) return; // the server would refuse live updates, which looks like a lost connection
   if (about.is_live) {
     let [wasAway, isNew] = [false, true];
     live = new Live(hear, learnFacts, (isConnected) => {
       limits.isOffline = !isConnected;
       if (!isConnected) {
         fill(state, h("span", { class: "dot bad" }), h("span", {}, "no connection"));
-        tellLimits(limits);
-      } else if (wasAway || !isNew) attempt(comeBack.bind(null, wasAway));
+        showLimits(limits);
+      } else if (wasAway || !isNew) attempt(refreshAfterReconnect.bind(null, wasAway));
       [wasAway, isNew] = [!isConnected, false];
     });
-    document.addEventListener("close", () => attempt(catchUp), true); // dialogs tell it to nobody above them
+    document.addEventListener("close", () => attempt(catchUp), true); // `close` does not bubble
     watch();
     setInterval(() => timeline.learn().catch(() => {}), 30_000);
   } else {
@@ -229,14 +229,14 @@ async function begin() {
   await timeline.learn().catch(() => {});
 }
 
-/** The user may have clicked on a row that came with the page, before this script did. */
-function doEarlyClick() {
+/** Replay a click on a server-rendered row that happened before this script loaded. */
+function replayEarlyClick() {
   const { goes, opens } = /** @type {HTMLElement} */ (document.getElementById("begin")).dataset;
   if (goes) go({ view: "tree", path: goes === "/" ? goes : join("/", goes), ...(goes === "/" && { tab: ROOT_TAB }) });
   if (opens) tree.open(join("/", opens));
 }
 
-/** Until what was made is on the screen. What nobody sees yet can wait for it. */
+/** Resolve after the next paint, so that invisible work does not delay it. */
 function painted() {
   return new Promise((done) => requestAnimationFrame(() => setTimeout(done)));
 }

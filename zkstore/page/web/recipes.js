@@ -1,14 +1,14 @@
 import { about } from "./about.js";
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
+import { exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { orWhyNot } from "./instead.js";
-import { link } from "./place.js";
-import { exactTime, number, passed } from "./words.js";
+import { fillOrExplain } from "./fallbacks.js";
+import { link } from "./router.js";
 
 const ROWS = 20;
 const ROWS_MAX = 1000;
 
-/** Shows an answer about locks and services, and asks again when the tree has changed. */
+/** Shows a response about locks and services, and fetches it again when the tree changes. */
 export class Recipes {
   /** @param {HTMLElement} element @param {string} question @param {(answer: any) => any} draw */
   constructor(element, question, draw) {
@@ -34,12 +34,12 @@ export class Recipes {
 
   async learn() {
     const turn = ++this.turn;
-    await this.asking.catch(() => {}); // one at a time, however fast the slider moves
+    await this.asking.catch(() => {}); // one request at a time, however fast the slider moves
     if (turn !== this.turn) return;
     const beginMs = performance.now();
     this.nextMs = Infinity;
     try {
-      const { zxid, ...answer } = await (this.asking = ask(this.question, this.query));
+      const { zxid, ...answer } = await (this.asking = apiGet(this.question, this.query));
       if (turn !== this.turn) return;
       this.zxid = zxid;
       const said = JSON.stringify(answer);
@@ -48,7 +48,7 @@ export class Recipes {
     } catch (error) {
       if (turn === this.turn) throw error;
     } finally {
-      this.nextMs = performance.now() + 5 * (performance.now() - beginMs); // a long line leaves the server time for its work
+      this.nextMs = performance.now() + 5 * (performance.now() - beginMs); // back off, to limit the load on the server
     }
   }
 
@@ -58,7 +58,7 @@ export class Recipes {
   }
 }
 
-/** The panel on a znode; it stays empty if the znode is no lock or service. */
+/** Return the recipe panel for a znode. It stays empty unless the znode is a lock, election or service. */
 export function panel() {
   const more = () => {
     found.query.count = Math.min(ROWS_MAX, found.query.count * 10);
@@ -83,13 +83,13 @@ export class RecipesView {
     ]);
   }
 
-  /** @param {import("./place.js").Place} place */
+  /** @param {import("./router.js").Place} place */
   async show({ path, at }) {
     const { found } = this;
     found.turnTo(path, at);
     found.said = "";
     fill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree")), found.element);
-    await orWhyNot(found.element, "locks and services", () => found.learn());
+    await fillOrExplain(found.element, "locks and services", () => found.learn());
   }
 }
 

@@ -1,9 +1,9 @@
 import { stream } from "./api.js";
+import { counted, number } from "./display.js";
 import { fill, h, icon } from "./dom.js";
-import { go, here, link } from "./place.js";
-import { counted, number } from "./words.js";
+import { go, here, link } from "./router.js";
 
-/** Names and values of the whole tree, searched while the user types. */
+/** The search box, which searches all names and values as the user types. */
 export class Search {
   constructor() {
     this.input = h("input", {
@@ -73,12 +73,12 @@ export class Search {
     const places = /** @type {HTMLElement[]} */ ([this.input, ...this.found.querySelectorAll(".hit")]);
     const to = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.key === "Escape") {
-      this.input.focus(); // which opens the list
+      this.input.focus(); // this opens the list
       this.found.hidden = true;
     } else if (to) places[places.indexOf(/** @type {HTMLElement} */ (document.activeElement)) + to]?.focus();
     else return;
     event.preventDefault();
-    event.stopPropagation(); // it is not meant for the page
+    event.stopPropagation(); // the global shortcuts must not see it
   }
 
   /** @param {KeyboardEvent} event */
@@ -94,13 +94,13 @@ export class Search {
       const text = this.input.value;
       if (text.startsWith("/")) go({ view: "tree", path: text.replace(/(.)\/+$/, "$1") });
       else if (text === this.sought && hits.length) hits[0].click();
-      else return; // what is listed was found for an earlier text, or is still to be found
+      else return; // the results are for an earlier text, or have not arrived yet
       this.found.hidden = true;
     }
   }
 }
 
-/** The text with what was looked for in it marked. @param {string} text @param {string} wanted */
+/** Return the text with its first match highlighted. @param {string} text @param {string} wanted */
 function marked(text, wanted) {
   const at = text.toLowerCase().indexOf(wanted.toLowerCase());
   if (at < 0) return [text];

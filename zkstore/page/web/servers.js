@@ -1,14 +1,14 @@
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
+import { counted, duration, number, size } from "./display.js";
 import { fill, h, svg } from "./dom.js";
-import { orWhyNot } from "./instead.js";
-import { counted, duration, number, size } from "./words.js";
+import { fillOrExplain } from "./fallbacks.js";
 
 const KEPT = 120;
-const AGAIN_MS = 3000;
+const REFRESH_MS = 3000;
 
 /** @typedef {{requests: number, latency: number, outstanding: number, connections: number}} Sample */
 
-/** This server and the others, with the last two minutes as graphs. */
+/** The status of this server and its ensemble, with graphs of the last two minutes. */
 export class ServersView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Servers" });
@@ -20,12 +20,12 @@ export class ServersView {
     this.graphs = h("div", { class: "cards graphs" });
   }
 
-  /** Figures that come every second. @param {any} facts */
+  /** Add a sample from the status event that arrives every second. @param {any} facts */
   hear(facts) {
     if (facts.received === undefined) return;
     const at = performance.now();
     const before = this.last;
-    if (before && at - before.at < 100) return; // some were held up, and come together
+    if (before && at - before.at < 100) return; // delayed events arrive in a burst
     this.last = { ...facts, at };
     if (!before || facts.received < before.received) return;
     const writes = facts.writes - before.writes;
@@ -38,7 +38,7 @@ export class ServersView {
     this.samples.splice(0, this.samples.length - KEPT);
     if (!this.graphs.isConnected) return;
     this.draw();
-    if (at - this.askedAt > AGAIN_MS) this.learn().catch(() => {});
+    if (at - this.askedAt > REFRESH_MS) this.learn().catch(() => {});
   }
 
   draw() {
@@ -52,12 +52,12 @@ export class ServersView {
   }
 
   async show() {
-    await orWhyNot(this.element, "the servers", () => this.learn());
+    await fillOrExplain(this.element, "the servers", () => this.learn());
   }
 
   async learn() {
     this.askedAt = performance.now();
-    const found = await ask("server");
+    const found = await apiGet("server");
     const figures = found.figures;
     const used = figures.history_used_bytes;
     const scrolled = this.element.querySelector(".scrolled")?.scrollLeft ?? 0;
@@ -84,12 +84,12 @@ export class ServersView {
         ["Digest of the tree", (found.digests ?? []).map((/** @type {string[]} */ each) => `${each[1]} at ${each[0]}`).at(-1)],
       ].filter(([, text]) => text).flatMap(([name, text]) => [h("dt", {}, name), h("dd", {}, text)])),
     );
-    this.element.querySelector(".scrolled")?.scrollTo(scrolled, 0); // this comes every few seconds, while the user reads
+    this.element.querySelector(".scrolled")?.scrollTo(scrolled, 0); // keep the scroll position across refreshes
     this.draw();
   }
 }
 
-/** Until the first checkpoint, the log alone holds the tree. @param {number} dataBytes @param {number} logBytes */
+/** Describe the disk usage. Until the first checkpoint, only the log holds the tree. @param {number} dataBytes @param {number} logBytes */
 function onDisk(dataBytes, logBytes) {
   const parts = dataBytes ? `${size(logBytes)} of log, ${size(dataBytes)} of checkpoint and snapshots` : "all in the log, no checkpoint yet";
   return `${size(dataBytes + logBytes)} (${parts})`;

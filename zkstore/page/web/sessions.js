@@ -1,42 +1,42 @@
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
+import { counted, duration, passed } from "./display.js";
 import { fill, h } from "./dom.js";
-import { orWhyNot } from "./instead.js";
-import { link } from "./place.js";
-import { counted, duration, passed } from "./words.js";
+import { fillOrExplain } from "./fallbacks.js";
+import { link } from "./router.js";
 
-const AGAIN_MS = 3000;
+const REFRESH_MS = 3000;
 
-/** Who is connected, what they own and what they watch. */
+/** The list of sessions, with their ephemeral znodes and watches. */
 export class SessionsView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Sessions" });
     this.tab = "";
     this.askedAt = 0;
-    /** The cards that are shown, by what they say. @type {Map<string, HTMLElement>} */
+    /** The displayed cards, keyed by their content. @type {Map<string, HTMLElement>} */
     this.cards = new Map();
   }
 
-  /** Sessions come and go, and so does what they own and watch. */
+  /** Refresh the list every few seconds while it is shown. */
   hear() {
-    if (this.element.isConnected && performance.now() - this.askedAt > AGAIN_MS) this.learn().catch(() => {});
+    if (this.element.isConnected && performance.now() - this.askedAt > REFRESH_MS) this.learn().catch(() => {});
   }
 
-  /** @param {import("./place.js").Place} place whose tab names a session to begin with */
+  /** @param {import("./router.js").Place} place its `tab` names the session to scroll to */
   async show({ tab }) {
     this.tab = tab;
     this.cards.clear();
-    await orWhyNot(this.element, "the sessions", async () => {
+    await fillOrExplain(this.element, "the sessions", async () => {
       await this.learn();
       this.element.querySelector(".selected")?.scrollIntoView({ block: "center" });
     });
   }
 
-  /** Show them as they are now. A card that says the same stays, with what the user has opened in it. */
+  /** Fetch and render the sessions. Unchanged cards are reused, so that they stay expanded. */
   async learn() {
     this.askedAt = performance.now();
     const { tab } = this;
-    const { sessions, total } = await ask("sessions");
-    if (tab !== this.tab) return; // the user has gone on meanwhile
+    const { sessions, total } = await apiGet("sessions");
+    if (tab !== this.tab) return; // the user has navigated away
     const known = this.cards;
     this.cards = new Map(sessions.map((/** @type {any} */ session) => {
       const said = JSON.stringify({ ...session, latency_ms: null });

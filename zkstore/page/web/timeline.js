@@ -1,21 +1,21 @@
 import { about } from "./about.js";
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
 import { attempt, note } from "./dialog.js";
+import { duration, time } from "./display.js";
 import { button, fill, h, icon, svg } from "./dom.js";
-import { momentOf } from "./moment.js";
-import { go, here, link } from "./place.js";
-import { duration, time } from "./words.js";
+import { momentOf } from "./parse_time.js";
+import { go, here, link } from "./router.js";
 
 const WIDTH = 1000;
 const BARS = 100;
 
 /**
- * All of history as a strip on which the user moves. High bars stand where much was written; such times have more room
- * than quiet ones, so that a busy minute can be found in a month.
+ * A slider over the whole history, with bars that show the write rate. Busy periods get more width than quiet ones,
+ * so that a busy minute can be found in a month.
  */
 export class Timeline {
-  /** @param {() => Promise<any>} settled waits until the page shows where it was sent last */
+  /** @param {() => Promise<any>} settled resolves when the last navigation has been rendered */
   constructor(settled) {
     this.settled = settled;
     this.element = /** @type {HTMLElement} */ (document.getElementById("time"));
@@ -23,9 +23,9 @@ export class Timeline {
     this.last = 0;
     /** @type {number[]} */
     this.times = [];
-    /** When zxids were written, null where that is not known. @type {Map<string, number | null>} */
+    /** The time of each zxid, or null if it is unknown. @type {Map<string, number | null>} */
     this.told = new Map();
-    /** @type {number | null} where the slider has been moved to since it was last followed */
+    /** @type {number | null} the slider position that has not been navigated to yet */
     this.wanted = null;
     this.isFollowing = false;
     this.moment = h("output");
@@ -48,7 +48,7 @@ export class Timeline {
     });
   }
 
-  /** Go to a moment that the user has typed; if there is no such moment, stay and say why. @param {string} text */
+  /** Go to a point in time that the user typed. If it is invalid, stay and show the error. @param {string} text */
   async goTo(text) {
     let at = momentOf(text, serverNow());
     if (at.startsWith("@") && Number(at.slice(1)) < this.first) {
@@ -56,19 +56,19 @@ export class Timeline {
       note(`History begins at ${time(this.first)}, so that moment is shown`);
     }
     try {
-      await ask("znode", { path: "/", at });
+      await apiGet("znode", { path: "/", at });
     } catch (error) {
       if (/** @type {import("./api.js").ApiError} */ (error).status !== 403) throw error;
     }
     this.exact.value = "";
-    this.slider.focus(); // the page's keys do not work in a text field
+    this.slider.focus(); // keyboard shortcuts do not work in a text field
     go({ at });
   }
 
-  /** How far one can go back. */
+  /** Fetch the range of the retained history. */
   async learn() {
     if (!about.sees_past) return;
-    const reach = await ask("reach");
+    const reach = await apiGet("reach");
     this.times = reach.ticks.map((/** @type {[string, number]} */ tick) => tick[1]).sort((/** @type {number} */ one, /** @type {number} */ other) => one - other);
     this.zxids = new Map(reach.ticks);
     this.first = reach.first_ms ?? 0;
@@ -105,7 +105,7 @@ export class Timeline {
     this.slider.setAttribute("aria-valuetext", text);
   }
 
-  /** Follow the slider: one moment after the other, and only the last of those passed while one was on its way. */
+  /** Navigate to the slider's position. While one navigation is in flight, only the latest position is kept. */
   async move() {
     this.wanted = Number(this.slider.value);
     this.say(this.wanted === WIDTH ? "Now" : `As of ${time(this.timeAt(this.wanted))}`);
@@ -123,12 +123,12 @@ export class Timeline {
     }
   }
 
-  /** Where a time lies on the strip. @param {number} ms */
+  /** Return the slider position for a time. @param {number} ms */
   position(ms) {
     return Math.round((WIDTH * ((ms - this.first) / (this.last - this.first) + this.written(ms))) / 2);
   }
 
-  /** How much of all that was written had been written by then, from 0 to 1. @param {number} ms */
+  /** Return the fraction of all writes that had happened by this time, from 0 to 1. @param {number} ms */
   written(ms) {
     const { times } = this;
     const next = times.findIndex((time) => time > ms);
@@ -148,7 +148,7 @@ export class Timeline {
     return low;
   }
 
-  /** The time of a moment in an address; of a zxid the server tells it a little later. @param {string} at @returns {number | null} */
+  /** Return the time of a URL's `at` value. For a zxid, return null until the server has resolved it. @param {string} at @returns {number | null} */
   timeOf(at) {
     if (at.startsWith("@")) return Number(at.slice(1));
     if (!this.told.has(at)) {
@@ -160,11 +160,11 @@ export class Timeline {
 
   /** @param {string} at */
   async learnTime(at) {
-    this.told.set(at, (await ask("moment", { at })).time_ms);
+    this.told.set(at, (await apiGet("moment", { at })).time_ms);
     if (here().at === at) this.draw();
   }
 
-  /** Where about a zxid lies, by those that are marked. @param {string} at */
+  /** Estimate a zxid's time from the known ticks. @param {string} at */
   near(at) {
     const zxid = /^0x[0-9a-f]+$/i.test(at) ? BigInt(at) : null;
     if (zxid === null) return this.last;

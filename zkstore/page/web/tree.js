@@ -1,22 +1,22 @@
+import { ChildPages } from "./child_pages.js";
+import { counted, join, nameOf, parentOf } from "./display.js";
 import { h, icon } from "./dom.js";
-import { Folder } from "./folder.js";
-import { LongList } from "./list.js";
-import { go, ROOT_TAB } from "./place.js";
-import { counted, join, nameOf, parentOf } from "./words.js";
+import { go, ROOT_TAB } from "./router.js";
+import { VirtualList } from "./virtual_list.js";
 
 const HEIGHT = 28;
 
 /**
- * A znode that is open in the tree.
+ * An expanded znode.
  * @typedef {object} Branch
  * @property {string} path
- * @property {Folder} folder
- * @property {Map<string, {index: number, branch: Branch}>} open its children that are open, too
+ * @property {ChildPages} folder
+ * @property {Map<string, {index: number, branch: Branch}>} open its expanded children
  */
 
-/** The tree, which loads as it is opened. */
+/** The tree view, which loads children as znodes are expanded. */
 export class Tree {
-  /** @param {() => void} changed is called when other znodes are shown */
+  /** @param {() => void} changed is called when the set of visible znodes changes */
   constructor(changed) {
     this.changed = changed;
     this.at = "";
@@ -25,7 +25,7 @@ export class Tree {
     this.turn = 0;
     /** @type {Map<string, string>} */
     this.marks = new Map();
-    this.list = new LongList({
+    this.list = new VirtualList({
       height: HEIGHT,
       row: (index) => this.row(index),
       seen: (first, last) => {
@@ -38,7 +38,7 @@ export class Tree {
     /** @type {number[]} */
     this.seen = [];
     this.refreshing = new Set();
-    /** @type {Set<string>} the paths that the user has opened, also those that are not there at this moment */
+    /** @type {Set<string>} the paths that the user expanded, including those that do not exist at this point in time */
     this.unfolded = new Set();
     this.root = this.branch("/");
     this.typed = "";
@@ -51,7 +51,7 @@ export class Tree {
 
   /** @param {string} path @returns {Branch} */
   branch(path) {
-    const folder = new Folder(path, this.at, () => this.draw());
+    const folder = new ChildPages(path, this.at, () => this.draw());
     folder.need(0, 1);
     return { path, folder, open: new Map() };
   }
@@ -60,7 +60,7 @@ export class Tree {
     this.list.setCount(1 + this.length(this.root));
   }
 
-  /** How many rows are below an open znode. @param {Branch} branch @returns {number} */
+  /** Return the number of rows below an expanded znode. @param {Branch} branch @returns {number} */
   length(branch) {
     let found = branch.folder.isKnown ? branch.folder.matching : 1;
     if (branch.folder.error) found = 1;
@@ -69,7 +69,7 @@ export class Tree {
   }
 
   /**
-   * What stands in a row of those below `branch`.
+   * Return the znode at a row index below `branch`.
    * @param {Branch} branch @param {number} index @param {number} depth
    * @returns {{parent: Branch, index: number, depth: number, path: string | null}}
    */
@@ -92,7 +92,7 @@ export class Tree {
     for (const { branch: inner } of branch.open.values()) yield* this.branches(inner);
   }
 
-  /** The znodes that are open or seen, with what is known of each. @returns {Record<string, any>} */
+  /** Return the expanded and visible znodes, each with its last known Stat fields. @returns {Record<string, any>} */
   shown() {
     /** @type {Record<string, any>} */
     const found = {};
@@ -115,12 +115,12 @@ export class Tree {
     return branch;
   }
 
-  /** What is known may be wrong: with the next `show` all that is open is read again. */
+  /** Mark the tree as stale, so that the next `show` reloads all expanded znodes. */
   forget() {
     this.isOld = true;
   }
 
-  /** Show a moment, and a znode in it. @param {string} path @param {string} at */
+  /** Show the tree at a point in time, and select a znode. @param {string} path @param {string} at */
   async show(path, at) {
     const turn = ++this.turn;
     if (at !== this.at || this.isOld) {
@@ -130,7 +130,7 @@ export class Tree {
       await root.folder.need(0, 1);
       for (const each of [...this.unfolded].sort()) if (this.root === root) await this.open(each);
     }
-    if (turn !== this.turn) return; // the user has gone on meanwhile
+    if (turn !== this.turn) return; // the user has navigated away
     this.path = path;
     this.list.draw();
     const index = await this.place(path);
@@ -139,7 +139,7 @@ export class Tree {
     this.list.draw();
   }
 
-  /** Open all above a znode; returns its row. @param {string} path @returns {Promise<number | null>} */
+  /** Expand a znode's ancestors, and return its row index. @param {string} path @returns {Promise<number | null>} */
   async place(path) {
     if (path === "/") return 0;
     let branch = this.root;
@@ -186,7 +186,7 @@ export class Tree {
     this.draw();
   }
 
-  /** A znode has changed. @param {string} path @param {string} what */
+  /** Handle a change to a znode. @param {string} path @param {string} what */
   async hear(path, what) {
     this.marks.set(path, what);
     if (what === "deleted" && path !== "/") this.close(path);
@@ -194,7 +194,7 @@ export class Tree {
       await Promise.all([this.refresh(path), path === "/" ? null : this.refresh(parentOf(path))]);
       this.draw();
     } finally {
-      // Counted from now, so that the mark shows on a slow connection, too.
+      // Start the timer only now, so that the highlight is visible on a slow connection too.
       setTimeout(() => {
         this.marks.delete(path);
         this.list.draw();
@@ -202,7 +202,7 @@ export class Tree {
     }
   }
 
-  /** Read the children of an open znode again: at most once a second, however much happens there. @param {string} path */
+  /** Reload an expanded znode's children, at most once per second. @param {string} path */
   async refresh(path) {
     const branch = this.openBranch(path);
     if (!branch || this.refreshing.has(path)) return;
@@ -278,9 +278,9 @@ export class Tree {
       const { turn } = this;
       if (wanted) {
         const { parent, index: at } = this.find(this.root, wanted - 1);
-        await parent.folder.need(at, at + 1); // it may be far from all that was seen
+        await parent.folder.need(at, at + 1); // the row may not be loaded yet
       }
-      if (turn !== this.turn) return; // the user has gone on meanwhile
+      if (turn !== this.turn) return; // the user has navigated away
       const path = wanted === 0 ? "/" : this.find(this.root, wanted - 1).path;
       if (path) go({ view: "tree", path }, true);
     };
@@ -304,7 +304,7 @@ export class Tree {
     }
   }
 
-  /** Letters typed quickly after one another lead to the next sibling that begins so. @param {KeyboardEvent} event */
+  /** Jump to the first sibling whose name starts with the letters typed in quick succession. @param {KeyboardEvent} event */
   typeAhead(event) {
     if (!event.shiftKey && event.timeStamp - this.typedAt > 700) return false;
     this.typed = event.timeStamp - this.typedAt > 700 ? event.key.toLowerCase() : this.typed + event.key.toLowerCase();

@@ -1,11 +1,11 @@
-import { ask, bytes, wholeData } from "./api.js";
 import { about } from "./about.js";
-import { difference } from "./difference.js";
+import { apiGet, bytes, wholeData } from "./api.js";
+import { difference } from "./diff.js";
+import { ago, exactTime, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { comparable } from "./formats.js";
-import { link } from "./place.js";
-import { ago, exactTime, time } from "./words.js";
-import { doing, takeBack } from "./writes.js";
+import { link } from "./router.js";
+import { doing, undo } from "./writes.js";
 
 const DONE = /** @type {Record<string, string>} */ ({
   found: "oldest known version",
@@ -16,15 +16,15 @@ const DONE = /** @type {Record<string, string>} */ ({
 });
 
 /**
- * What the user has chosen to see of a znode; "" to follow the newest.
+ * The format and version that the user selected for a znode. "" means the detected format, or the newest version.
  * @typedef {{path: string, format: import("./formats.js").Format | "", version: string}} Chosen
  */
 
-/** All versions of a znode: chosen on the left, compared on the right. @param {HTMLElement} body @param {Chosen} chosen */
+/** Render a znode's versions on the left, and the selected one's diff on the right. @param {HTMLElement} body @param {Chosen} chosen */
 export async function versions(body, chosen) {
   const { path } = chosen;
   fill(body, h("p", { class: "quiet" }, "Reading the history …"));
-  const { versions: found, is_cut: isCut } = await ask("versions", { path });
+  const { versions: found, is_cut: isCut } = await apiGet("versions", { path });
   if (!found.length) return fill(body, h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
   const compared = h("div", { class: "compared" });
   const items = found.map((/** @type {any} */ version, /** @type {number} */ index) =>
@@ -61,7 +61,7 @@ export async function versions(body, chosen) {
           { class: "actions" },
           h("a", { class: "button", href: link({ at: version.what === "deleted" ? before?.zxid : version.zxid, tab: "" }) }, "See the tree then"),
           about.may_write && version.what !== "found"
-            ? button({ icon: "undo", text: "Undo this", onclick: doing(() => takeBack("Undo this change", { what: "txn", path, at: version.zxid })) })
+            ? button({ icon: "undo", text: "Undo this", onclick: doing(() => undo("Undo this change", { what: "txn", path, at: version.zxid })) })
             : null,
         ),
       ]),
@@ -76,12 +76,12 @@ export async function versions(body, chosen) {
   await choose(Math.max(0, found.findIndex((/** @type {any} */ version) => version.zxid === chosen.version)));
 }
 
-/** Who may do what, one entry a line. @param {any} version */
+/** Format a version's ACL with one entry per line. @param {any} version */
 function aclOf(version) {
   return version.acl.map((/** @type {any} */ entry) => `${entry.scheme}:${entry.id}: ${entry.may.join(", ")}`).join("\n");
 }
 
-/** What a version has changed. @param {string} path @param {any} old null where there was nothing before @param {any} version */
+/** Render a version's diff. @param {string} path @param {any} old the previous version, or null @param {any} version */
 async function changeShown(path, old, version) {
   const nothing = { data: "", is_whole: true };
   const both = /** @type {const} */ ([old ?? nothing, version]);
@@ -94,7 +94,7 @@ async function changeShown(path, old, version) {
   ];
 }
 
-/** The author of a write, as far as the user may know it. @param {{session: string, origin?: {address: string, names: string[]} | null}} what */
+/** Render the author of a write, as far as the user may see it. @param {{session: string, origin?: {address: string, names: string[]} | null}} what */
 export function who({ session, origin }) {
   if (session === "server") return h("small", {}, "by the server itself");
   if (!session) return null;

@@ -1,12 +1,12 @@
 import { about } from "./about.js";
-import { ask, base64, bytes, deliver, order } from "./api.js";
-import { agreed, attempt, choice, dialog, field, note } from "./dialog.js";
+import { apiGet, apiPost, base64, bytes, upload } from "./api.js";
+import { attempt, choice, confirmDialog, dialog, field, note } from "./dialog.js";
+import { difference, withOriginalLineEnds } from "./diff.js";
+import { counted, join, nameOf, number, parentOf, size } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { difference, withOldEnds } from "./difference.js";
-import { comparable, flaw, hasByteOrderMark, oneLine, pretty, recognise, text } from "./formats.js";
+import { comparable, hasByteOrderMark, oneLine, pretty, recognise, syntaxError, text } from "./formats.js";
 import { hold } from "./live.js";
-import { go, here, showAnew } from "./place.js";
-import { counted, join, nameOf, number, parentOf, size } from "./words.js";
+import { go, here, rerender } from "./router.js";
 
 /** @typedef {{path: string, data: string, size: number, is_whole: boolean, kind: string, ttl_ms?: number, session?: string, watched_by?: {count: number, first: string},
  *   zxid: string, stat: any, acl: Entry[], may: string[]}} Znode */
@@ -15,38 +15,38 @@ import { counted, join, nameOf, number, parentOf, size } from "./words.js";
 const ENCODER = new TextEncoder();
 export const RIGHTS = ["read", "write", "create", "delete", "admin"];
 
-/** The server reports a change within this time after it has answered the write. */
+/** The server reports a change within this time after responding to the write. */
 const ECHO_MS = 2000;
-const own = { underWay: 0, doneAt: -Infinity };
+const own = { inFlight: 0, doneAt: -Infinity };
 
 /**
- * Whether a change that the server reports now is probably this page's own, which has its own note. The server repeats
- * it until the page has read the znode again, however long that takes.
- * @param {number} readAt when the znode that is shown was asked for
+ * Return whether a reported change is probably this tab's own write, which already has a notification. The server
+ * repeats the change until the tab has read the znode again, however long that takes.
+ * @param {number} readAt when the displayed znode was requested
  */
-export const isEcho = (readAt) => own.underWay > 0 || readAt < own.doneAt || performance.now() - own.doneAt < ECHO_MS;
+export const isEcho = (readAt) => own.inFlight > 0 || readAt < own.doneAt || performance.now() - own.doneAt < ECHO_MS;
 
-/** Wait for a write that may change the data of the znode that is shown. @param {Promise<any>} write */
+/** Await a write that may change the displayed znode's data, and track it for `isEcho`. @param {Promise<any>} write */
 async function ownWrite(write) {
-  own.underWay++;
+  own.inFlight++;
   try {
     const done = await write;
     own.doneAt = performance.now();
     return done;
   } finally {
-    own.underWay--;
+    own.inFlight--;
   }
 }
 
-/** By which the server tells whether a znode is still the one that the user has read. @param {Znode} znode */
+/** Return the fields by which the server checks that a znode is unchanged since the user read it. @param {Znode} znode */
 const seen = ({ stat }) => ({ version: stat.version, czxid: stat.czxid });
 
-/** Change the data: written, then looked at as a difference, then saved if nobody was quicker. @param {Znode} znode */
+/** Edit a znode's data: show an editor, then a diff, then save if the version still matches. @param {Znode} znode */
 export function edit(znode) {
   const data = bytes(znode.data);
   const before = text(data);
   if (before === null || !znode.is_whole) return replaceByFile(znode);
-  const mark = hasByteOrderMark(data) ? "\ufeff" : ""; // which is no part of the text
+  const mark = hasByteOrderMark(data) ? "\ufeff" : ""; // the mark is not part of the editable text
   const format = recognise(data);
   const isUnfolded = format === "json" && !/[\r\n]/.test(before.trim()) && pretty(before).includes("\n");
   const shown = isUnfolded ? pretty(before) : before;
@@ -54,7 +54,7 @@ export function edit(znode) {
   const folds = h("input", { type: "checkbox", checked: isUnfolded });
   const hint = h("small", { class: "wrong" });
   const warning = () => {
-    const wrong = flaw(format, area.value);
+    const wrong = syntaxError(format, area.value);
     return wrong && `This is no longer valid ${format.toUpperCase()}: ${wrong}`;
   };
   area.addEventListener("input", () => fill(hint, warning() || null));
@@ -66,9 +66,9 @@ export function edit(znode) {
     act: async () => {
       const wrong = warning();
       const isFolded = folds.checked && !wrong;
-      const after = isFolded ? oneLine(area.value, before) : withOldEnds(before, area.value);
+      const after = isFolded ? oneLine(area.value, before) : withOriginalLineEnds(before, area.value);
       if (after === before || (isFolded && area.value === shown)) throw new Error("You have not changed anything yet.");
-      return agreed({
+      return confirmDialog({
         title: `Save ${znode.path}?`,
         does: wrong ? "Save anyway" : "Save",
         isDangerous: Boolean(wrong),
@@ -83,14 +83,14 @@ export function edit(znode) {
 /** @param {Znode} znode @param {Uint8Array<ArrayBuffer>} data @returns {Promise<boolean>} whether it was saved */
 async function save(znode, data) {
   try {
-    await ownWrite(order("set", { path: znode.path, data: base64(data), ...seen(znode) }));
+    await ownWrite(apiPost("set", { path: znode.path, data: base64(data), ...seen(znode) }));
     note(`Saved ${znode.path}`);
     return true;
   } catch (error) {
     if (/** @type {any} */ (error).status !== 409) throw error;
-    const now = await ask("znode", { path: znode.path });
+    const now = await apiGet("znode", { path: znode.path });
     const theirs = bytes(now.data);
-    return agreed({
+    return confirmDialog({
       title: "Somebody else has changed this znode",
       does: "Overwrite their change",
       isDangerous: true,
@@ -134,7 +134,7 @@ export function create(parent) {
   const area = h("textarea", { class: "code", rows: 6, "aria-label": "Data", spellcheck: "false" });
   ttlField.hidden = true;
   mode.addEventListener("change", () => {
-    ttlField.hidden = ttl.disabled = mode.value !== "ttl"; // a field that is wrong but not seen would hold up the rest
+    ttlField.hidden = ttl.disabled = mode.value !== "ttl"; // a hidden invalid field would block the form
     sequential.disabled = mode.value === "container";
   });
   dialog({
@@ -148,7 +148,7 @@ export function create(parent) {
       field("Data", area),
     ],
     act: async () => {
-      const made = await order("create", {
+      const made = await apiPost("create", {
         path: name.value.startsWith("/") ? name.value : join(parent, name.value),
         data: base64(ENCODER.encode(area.value)),
         mode: mode.value,
@@ -164,7 +164,7 @@ export function create(parent) {
 
 /** @param {Znode} znode */
 export async function remove(znode) {
-  const { count } = await order("count", { path: znode.path });
+  const { count } = await apiPost("count", { path: znode.path });
   const below = count > 1 ? ` and the ${counted(count - 1, "znode")} below it` : "";
   dialog({
     title: `Delete ${nameOf(znode.path)}?`,
@@ -175,7 +175,7 @@ export async function remove(znode) {
       h("p", { class: "quiet" }, `While the history keeps it, ${about.is_super ? "you" : "a super user"} can bring it back under Deleted.`),
     ],
     act: async () => {
-      await order("delete", { path: znode.path, ...seen(znode), count });
+      await apiPost("delete", { path: znode.path, ...seen(znode), count });
       note(`Deleted ${znode.path}`);
       go({ view: "tree", path: parentOf(znode.path) });
     },
@@ -193,7 +193,7 @@ export function copy(znode, moves) {
       h("p", { class: "quiet" }, `This ${moves ? "moves" : "copies"} the znode and everything below it, with data and ACLs. Ephemeral znodes are left out.`),
     ],
     act: async () => {
-      const done = await order("copy", { path: znode.path, target: target.value, moves });
+      const done = await apiPost("copy", { path: znode.path, target: target.value, moves });
       note(`${moves ? "Moved" : "Copied"} ${counted(done.count, "znode")}`);
       for (const warning of done.warnings ?? []) note(warning, true);
       go({ view: "tree", path: done.path });
@@ -202,7 +202,7 @@ export function copy(znode, moves) {
 }
 
 /** @param {string} path */
-export function bringIn(path) {
+export function importFile(path) {
   const file = h("input", { type: "file", accept: ".jsonl,.json,application/json", required: true });
   const target = h("input", { name: "target", value: path });
   const most = size(about.import_bytes_max);
@@ -216,10 +216,10 @@ export function bringIn(path) {
     act: async () => {
       const [chosen] = file.files;
       if (chosen.size > about.import_bytes_max) throw new Error(`This file has ${size(chosen.size)}, but the limit is ${most}. Export smaller subtrees, or use "zkstore backup" and "zkstore restore --to".`);
-      const done = await ownWrite(deliver("import", { path: target.value }, chosen));
+      const done = await ownWrite(upload("import", { path: target.value }, chosen));
       note(`Imported with ${counted(done.count, "write")}`);
       for (const warning of done.warnings ?? []) note(warning, true);
-      if (target.value === here().path) showAnew(); // If its data stays, the server reports nothing.
+      if (target.value === here().path) rerender(); // The server reports nothing if this znode's data is unchanged.
       else go({ view: "tree", path: target.value });
     },
   });
@@ -255,7 +255,7 @@ export function editAcl(znode) {
     );
   const redraw = () => {
     draw();
-    list.lastElementChild.focus(); // the button that had the focus is gone
+    list.lastElementChild.focus(); // the focused button was just replaced
     list.dispatchEvent(new Event("input", { bubbles: true }));
   };
   list.addEventListener("change", (/** @type {any} */ event) => {
@@ -272,7 +272,7 @@ export function editAcl(znode) {
       h("p", { class: "quiet" }, "For digest, enter user:password (only a hash is stored), or user:hash as ", h("code", {}, "getAcl"), " shows it. For auth, leave the field empty: it means the user that you are logged in as."),
     ],
     act: async () => {
-      const done = await order("acl", { path: znode.path, acl: entries, ...seen(znode), version: znode.stat.acl_version, with_subtree: below.checked });
+      const done = await apiPost("acl", { path: znode.path, acl: entries, ...seen(znode), version: znode.stat.acl_version, with_subtree: below.checked });
       note(`Changed the ACL of ${counted(done.count, "znode")}`);
     },
   });
@@ -288,11 +288,11 @@ const ONE_BY_ONE =
   "These writes take several steps, because they are large or change ACLs. If somebody changes one of the znodes meanwhile, the undo stops there.";
 
 /**
- * Show what taking something back would do, and do it.
+ * Preview an undo, and apply it if the user confirms.
  * @param {string} title @param {{what: string, path?: string, at: string}} which
  */
-export async function takeBack(title, which) {
-  const plan = await ask("plan", which);
+export async function undo(title, which) {
+  const plan = await apiGet("plan", which);
   const left = plan.count - plan.steps.length;
   const steps = await Promise.all(plan.steps.map(stepShown));
   dialog({
@@ -310,12 +310,12 @@ export async function takeBack(title, which) {
   });
 }
 
-/** @param {{what: string, path?: string, at: string}} which @param {string} mark of the plan that was shown */
+/** @param {{what: string, path?: string, at: string}} which @param {string} mark the fingerprint of the reviewed plan */
 async function carryOut(which, mark) {
-  const done = await ownWrite(order("take-back", { ...which, mark }));
+  const done = await ownWrite(apiPost("take-back", { ...which, mark }));
   note(`Undone with ${counted(done.count, "write")}`);
   for (const warning of done.warnings ?? []) note(warning, true);
-  showAnew();
+  rerender();
 }
 
 /** @param {any} step */
@@ -332,13 +332,13 @@ async function stepShown(step) {
   );
 }
 
-/** Run an act from a button: once, however often that is clicked until it is done. @param {() => any} act */
+/** Wrap an action as a click handler that ignores further clicks until it has finished. @param {() => any} act */
 export function doing(act) {
-  let isUnderWay = false;
+  let isRunning = false;
   return async () => {
-    if (isUnderWay) return;
-    isUnderWay = true;
+    if (isRunning) return;
+    isRunning = true;
     await attempt(async () => act());
-    isUnderWay = false;
+    isRunning = false;
   };
 }

@@ -1,40 +1,40 @@
 import { about } from "./about.js";
-import { address, ask, bytes, saveFile } from "./api.js";
-import { button, fill, h, icon } from "./dom.js";
+import { address, apiGet, bytes, saveFile } from "./api.js";
+import { ChildPages } from "./child_pages.js";
 import { attempt, note } from "./dialog.js";
-import { Folder } from "./folder.js";
+import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./display.js";
+import { button, fill, h, icon } from "./dom.js";
+import { closed, fillOrExplain } from "./fallbacks.js";
 import { FORMATS, recognise, show } from "./formats.js";
-import { closed, orWhyNot } from "./instead.js";
-import { LongList } from "./list.js";
-import { here, link, ROOT_TAB } from "./place.js";
 import { panel } from "./recipes.js";
+import { here, link, ROOT_TAB } from "./router.js";
 import { versions } from "./versions.js";
-import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./words.js";
-import { bringIn, copy, create, doing, edit, editAcl, remove, RIGHTS, takeBack } from "./writes.js";
+import { VirtualList } from "./virtual_list.js";
+import { copy, create, doing, edit, editAcl, importFile, remove, RIGHTS, undo } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
-/** @typedef {import("./place.js").Place} Place */
+/** @typedef {import("./router.js").Place} Place */
 
 const FEW_CHILDREN = 1000;
 const TABS = { "": "Value", children: "Children", access: "Access", history: "History" };
 
-/** One znode, with all there is to know of it. */
+/** The pane that shows one znode: its value, children, ACL and history. */
 export class ZnodePane {
   constructor() {
     this.element = h("section", { class: "pane", "aria-label": "Znode" });
     /** @type {Znode | null} */
     this.znode = null;
-    /** The path of a znode that was to be shown and is not there, or not for us. */
+    /** The path of the requested znode, if it does not exist or the user may not read it. */
     this.missing = "";
     this.asked = 0;
-    /** When `znode` was asked for. */
+    /** When `znode` was requested. */
     this.readAt = 0;
     this.count = h("span", { class: "count" });
-    /** @type {((znode: Znode) => any) | null} what the open tab does when only the children are others */
+    /** @type {((znode: Znode) => any) | null} updates the open tab when only the children have changed */
     this.renewed = null;
     this.isRenewing = false;
     this.use = panel();
-    /** @type {import("./versions.js").Chosen} what the user looks at stays when the znode changes */
+    /** @type {import("./versions.js").Chosen} the user's selection, which is kept when the znode changes */
     this.chosen = { path: "/", format: "", version: "" };
   }
 
@@ -43,7 +43,7 @@ export class ZnodePane {
     const turn = ++this.asked;
     const askedAt = performance.now();
     try {
-      const znode = await ask("znode", { path: place.path, at: place.at });
+      const znode = await apiGet("znode", { path: place.path, at: place.at });
       if (turn !== this.asked) return;
       this.znode = znode;
       this.readAt = askedAt;
@@ -56,8 +56,8 @@ export class ZnodePane {
   }
 
   /**
-   * Children came or went: the figures and the list follow, while what somebody has chosen, typed or scrolled to stays.
-   * At most once a second, as each new list of many children takes the server a while.
+   * Update the counts and the list after a change to the children, keeping the user's selection, input and scroll position.
+   * This runs at most once per second, because listing many children is expensive for the server.
    */
   async renew() {
     const { znode: old, asked } = this;
@@ -65,17 +65,17 @@ export class ZnodePane {
     this.isRenewing = true;
     setTimeout(() => (this.isRenewing = false), 1000);
     const askedAt = performance.now();
-    const znode = await ask("znode", { path: old.path }).catch(() => null);
-    if (!znode || asked !== this.asked) return; // what is gone is told by itself
+    const znode = await apiGet("znode", { path: old.path }).catch(() => null);
+    if (!znode || asked !== this.asked) return; // a deletion has its own event
     const isOther = ["czxid", "mzxid", "acl_version"].some((name) => znode.stat[name] !== old.stat[name]);
-    if (isOther) return this.show(here()); // nobody would tell it any more, once we say that we know it
+    if (isOther) return this.show(here()); // no event would follow once we register this Stat
     this.znode = znode;
     this.readAt = askedAt;
     fill(this.count, number(znode.stat.num_children));
     await this.renewed?.(znode);
   }
 
-  /** Keep the panel of a lock or service up to date; a znode with few children may become one. @param {{zxid?: string}} facts */
+  /** Keep the recipe panel up to date. A znode with few children may become a lock or a service. @param {{zxid?: string}} facts */
   hear(facts) {
     const count = this.znode?.stat.num_children ?? 0;
     if (this.use.element.childElementCount || (count && count <= FEW_CHILDREN)) this.use.hear(facts);
@@ -125,18 +125,18 @@ export class ZnodePane {
       access: () => access(body, znode, place),
       history: () => versions(body, this.chosen),
     });
-    orWhyNot(body, tab === "history" ? "this znode's history" : "this znode", draw[tab]);
+    fillOrExplain(body, tab === "history" ? "this znode's history" : "this znode", draw[tab]);
   }
 
   /** @param {Place} place @param {Znode} znode */
   actions(place, znode) {
     const { path, at } = place;
-    const bringBack = doing(() => takeBack(`${path} as it was`, { what: "since", path, at }));
+    const bringBack = doing(() => undo(`${path} as it was`, { what: "since", path, at }));
     const may = (/** @type {string} */ right) => !at && about.may_write && znode.may.includes(right);
     const menu = h(
       "div",
       { class: "menu", popover: "", id: "more" },
-      may("create") ? button({ text: "Import", onclick: () => bringIn(znode.path) }) : null,
+      may("create") ? button({ text: "Import", onclick: () => importFile(znode.path) }) : null,
       fileLink("Export the subtree", "export", { path: znode.path, at }, "", "button"),
       fileLink("Save data as a file", "data", { path: znode.path, at }, nameOf(znode.path), "button"),
       button({ text: "Copy the path", onclick: () => copyText(znode.path) }),
@@ -191,13 +191,13 @@ export class ZnodePane {
     const past = h("div", { class: "tab-body" });
     this.element.append(past);
     if (this.chosen.path !== place.path) this.chosen = { path: place.path, format: "", version: "" };
-    versions(past, this.chosen).catch(() => past.remove()); // it never was there
+    versions(past, this.chosen).catch(() => past.remove()); // the znode never existed
   }
 }
 
 /**
- * A link that saves an answer as a file, and says on the page why there is none.
- * @param {string} text @param {string} question @param {Record<string, string>} query @param {string} name of the file @param {string} [kind]
+ * Return a download link that shows a server error as a notification.
+ * @param {string} text @param {string} question @param {Record<string, string>} query @param {string} name the file name @param {string} [kind]
  */
 function fileLink(text, question, query, name, kind) {
   const href = address(question, query);
@@ -214,7 +214,7 @@ async function copyText(text) {
   });
 }
 
-/** Browsers have no clipboard for a page that comes from another machine without TLS. @param {string} text */
+/** Copy via a selection, because the Clipboard API is unavailable to remote pages without TLS. @param {string} text */
 function copyBySelection(text) {
   const area = h("textarea", { value: text });
   document.body.append(area);
@@ -284,7 +284,7 @@ function facts(znode) {
     fact("Changed", stat.changed_ms ? passed(stat.changed_ms) : "never", time(stat.changed_ms), moment(stat.mzxid)),
     fact("Created", stat.created_ms ? passed(stat.created_ms) : "with the tree", time(stat.created_ms), moment(stat.czxid)),
     fact("Version", number(stat.version), stat.acl_version > 0 ? `ACL version ${number(stat.acl_version)}` : ""),
-    // Neither version counts changes: the root's and those of /zookeeper start below zero.
+    // These versions are not always change counts: for the root and /zookeeper they start below zero.
     fact("Children", number(stat.num_children), stat.children_version > 0 ? `cversion ${number(stat.children_version)}` : "", moment(stat.pzxid)),
     znode.watched_by ? fact("Watched by", "", h("a", { href: link({ view: "sessions", path: "/", at: "", tab: znode.watched_by.first }) }, counted(znode.watched_by.count, "session"))) : [],
   ].flat());
@@ -295,18 +295,18 @@ function fact(name, text, ...more) {
   return [h("dt", {}, name), h("dd", {}, text, more.map((each) => (each instanceof Element ? each : each && h("small", {}, each))))];
 }
 
-/** A zxid that leads to the tree as it was then. @param {string} zxid */
+/** Render a zxid as a link to the tree at that zxid. @param {string} zxid */
 function moment(zxid) {
   if (!about.sees_past) return h("span", { class: "zxid quiet" }, zxid);
   return h("a", { class: "zxid", href: link({ at: zxid }), title: "See the tree as of this zxid" }, zxid);
 }
 
-/** @param {HTMLElement} body @param {Place} place @returns {() => Promise<void>} has the list read again */
+/** @param {HTMLElement} body @param {Place} place @returns {() => Promise<void>} a function that reloads the list */
 function children(body, place) {
-  /** @type {Folder} */
+  /** @type {ChildPages} */
   let folder;
   const count = h("span", { class: "quiet" });
-  const list = new LongList({
+  const list = new VirtualList({
     height: 34,
     props: { role: "list", "aria-label": "Children", class: "long-list children" },
     seen: (first, last) => void (folder?.isKnown && last && folder.need(first, last)),
@@ -324,7 +324,7 @@ function children(body, place) {
     },
   });
   const look = (/** @type {string} */ name) => {
-    const next = new Folder(place.path, place.at, () => {
+    const next = new ChildPages(place.path, place.at, () => {
       if (folder !== next) return;
       list.setCount(next.matching);
       fill(count, name ? `${number(next.matching)} of ${number(next.total)}` : counted(next.total, "child", "children"));

@@ -1,18 +1,18 @@
 import { fill, h } from "./dom.js";
 
 /**
- * Rows of a list that may be as long as it likes: only those that are seen exist. All have the same height.
+ * A virtualised list of any length: only the visible rows exist in the DOM. All rows have the same height.
  *
- * Where the list stands and how tall it is it learns when the browser has worked that out anyway. To ask at any other
- * moment would have the browser lay out the whole page anew, several times for one view.
+ * The list caches its size and scroll position when the browser has computed them anyway. Reading them at other times
+ * would force a layout of the whole page, several times per view.
  */
-export class LongList {
+export class VirtualList {
   /**
    * @param {object} how
-   * @param {number} how.height of a row, in px
+   * @param {number} how.height the height of a row, in px
    * @param {(index: number) => HTMLElement} how.row
-   * @param {(first: number, last: number) => void} [how.seen] which rows are seen now
-   * @param {Record<string, string>} [how.props] of the list itself
+   * @param {(first: number, last: number) => void} [how.seen] is called with the range of visible rows
+   * @param {Record<string, string>} [how.props] the attributes of the list element
    */
   constructor({ height, row, seen, props = {} }) {
     this.height = height;
@@ -32,7 +32,7 @@ export class LongList {
     new ResizeObserver(() => this.learn()).observe(this.element);
   }
 
-  /** The list has another size, or was put into the page. */
+  /** Measure the list after it was resized or attached. */
   learn() {
     const { clientHeight, scrollTop } = this.element;
     const isNew = !this.room && clientHeight > 0;
@@ -47,9 +47,9 @@ export class LongList {
     this.draw();
   }
 
-  /** A row that is made anew while the user presses the button on it would hear of no click. */
+  /** Defer redrawing while the pointer is down, because a row that is replaced meanwhile would miss the click. */
   hold() {
-    this.presses++; // The second of a double click may begin before the timer has ended the first.
+    this.presses++; // A double click's second press may begin before the timer has ended the first.
     const ended = new AbortController();
     const letGo = () => {
       ended.abort();
@@ -76,16 +76,16 @@ export class LongList {
     this.rows.style.paddingTop = `${first * this.height}px`;
     const focused = [...this.rows.children].indexOf(/** @type {Element} */ (document.activeElement));
     fill(this.rows, Array.from({ length: Math.max(0, last - first) }, (_, at) => this.makeRow(first + at)));
-    // The focused row was just made anew; keep the focus on it for users of Tab.
+    // The focused row was just recreated, so restore the focus for keyboard users.
     if (focused >= 0) /** @type {HTMLElement | undefined} */ (this.rows.children[this.first + focused - first])?.focus({ preventScroll: true });
     this.first = first;
     this.seen?.(first, last);
   }
 
-  /** Scroll a row into sight: by as little as its neighbour needs, and into the middle from further away. @param {number} index */
+  /** Scroll a row into view: minimally if it is adjacent, otherwise to the centre. @param {number} index */
   reveal(index) {
     this.revealed = index;
-    if (!this.room) return; // `learn` does it
+    if (!this.room) return; // `learn` will reveal it
     const { scrolled, room } = this;
     const top = index * this.height + this.inset;
     const bottom = top + this.height;

@@ -1,14 +1,14 @@
-/** Where the user is: it all stands in the address, so every znode and every moment has a link. */
+/** The router. All navigation state is in the URL's fragment, so every znode and point in time has a link. */
 
 /**
  * @typedef {object} Place
  * @property {string} view tree, changes, gone, sessions, servers or recipes
- * @property {string} path of the znode
- * @property {string} at "" for now, else a zxid or `@` and ms since 1970
- * @property {string} tab of the znode
+ * @property {string} path the znode's path
+ * @property {string} at "" for now, otherwise a zxid, or `@` followed by ms since 1970
+ * @property {string} tab the open tab of the znode
  */
 
-/** The root's first tab. Where there is room for the tree or for a znode only, the root without a tab is the tree. */
+/** The root's first tab. On a narrow screen, which fits either the tree or a znode, the root without a tab shows the tree. */
 export const ROOT_TAB = "value";
 
 const VIEWS = ["tree", "changes", "gone", "sessions", "servers", "recipes"];
@@ -23,12 +23,12 @@ export function here() {
   try {
     znode = `/${parts.slice(1).map(decodeURIComponent).filter(Boolean).join("/")}`;
   } catch {
-    // A link that was cut off in the middle of a letter leads to the root.
+    // A link that was truncated within an escape sequence leads to the root.
   }
   return { view, path: znode, at: given.get("at") ?? "", tab: given.get("tab") ?? "" };
 }
 
-/** @param {Partial<Place>} change what differs from here; a tab is left with its znode and its view @returns {string} */
+/** @param {Partial<Place>} change what differs from the current place; a new znode or view resets the tab @returns {string} */
 export function link(change) {
   const now = here();
   const place = { ...now, ...change };
@@ -41,18 +41,18 @@ export function link(change) {
   return `#/${place.view}${path === "/" ? "" : path}${text && `?${text}`}`;
 }
 
-/** Have the page show where it is once more, as something has changed there. */
-export function showAnew() {
+/** Render the current place again, because its content has changed. */
+export function rerender() {
   dispatchEvent(new HashChangeEvent("hashchange"));
 }
 
-/** @param {Partial<Place>} change @param {boolean} [isPassing] it leaves no trace in the browser's history */
+/** @param {Partial<Place>} change @param {boolean} [isPassing] replace the current history entry instead of adding one */
 export function go(change, isPassing = false) {
   const address = link(change);
   if (address === location.hash) return;
   if (isPassing) {
     history.replaceState(null, "", address);
-    showAnew();
+    rerender();
   } else {
     location.hash = address;
   }

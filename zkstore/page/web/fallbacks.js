@@ -1,12 +1,12 @@
-/** What the page says in place of something that it cannot show or do. */
-import { about, logIn, ownersWay } from "./about.js";
+/** The messages that replace content which cannot be shown, and the status bar. */
+import { about, logIn, ownerHint } from "./about.js";
 import { button, fill, h, icon } from "./dom.js";
 
 /**
- * Fill a part of the page, or show there why that failed. A note would disappear and leave the part empty.
- * @param {HTMLElement} element @param {string} what the part shows, as in "Log in to see ..." @param {() => any} act
+ * Fill an element by running `act`, or show the error in it. A notification would disappear and leave the element empty.
+ * @param {HTMLElement} element @param {string} what names the content, as in "Log in to see ..." @param {() => any} act
  */
-export async function orWhyNot(element, what, act) {
+export async function fillOrExplain(element, what, act) {
   try {
     await act();
   } catch (error) {
@@ -15,7 +15,7 @@ export async function orWhyNot(element, what, act) {
   }
 }
 
-/** Says what is closed to this visitor, and how to open it. @param {string} what @param {string} [why] @returns {HTMLElement} */
+/** Return a panel that says what the user may not see, and how to log in. @param {string} what @param {string} [why] @returns {HTMLElement} */
 export function closed(what, why) {
   const reason = why ?? (about.who.length ? `You are logged in as ${about.who.join(", ")}, and that user has no access here.` : "");
   return h(
@@ -24,16 +24,16 @@ export function closed(what, why) {
     icon("lock"),
     h("h1", {}, `Log in to see ${what}`),
     reason ? h("p", {}, reason) : null,
-    about.is_super ? null : h("p", {}, ...ownersWay()),
+    about.is_super ? null : h("p", {}, ...ownerHint()),
     button({ text: "Log in", kind: "main", onclick: logIn }),
   );
 }
 
 /**
- * Say in the bar at the bottom what the whole page cannot do at present; the bar is hidden when there is nothing to say.
- * @param {{isOffline: boolean, lostLogIn: string}} state `lostLogIn` names the user whom the server has forgotten
+ * Show the current restrictions, such as offline or read-only, in the bottom bar. The bar is hidden if there are none.
+ * @param {{isOffline: boolean, lostLogIn: string}} state `lostLogIn` names the user whose login has ended
  */
-export function tellLimits({ isOffline, lostLogIn }) {
+export function showLimits({ isOffline, lostLogIn }) {
   const bar = /** @type {HTMLElement} */ (document.getElementById("limits"));
   const say = (/** @type {string} */ head, /** @type {(string | Node)[]} */ ...rest) =>
     fill(bar, icon(isOffline ? "servers" : "lock"), h("p", {}, h("strong", {}, head), " ", rest));

@@ -1,23 +1,23 @@
 import { about } from "./about.js";
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
+import { counted, exactTime, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { closed, orWhyNot } from "./instead.js";
-import { News } from "./news.js";
-import { link } from "./place.js";
+import { closed, fillOrExplain } from "./fallbacks.js";
+import { link } from "./router.js";
+import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
-import { counted, exactTime, passed } from "./words.js";
-import { doing, takeBack } from "./writes.js";
+import { doing, undo } from "./writes.js";
 import { crumbs } from "./znode.js";
 
-/** What was deleted, to be looked at and brought back. */
-export class GoneView {
+/** The list of deleted znodes, which can be inspected and restored. */
+export class DeletedView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Deleted" });
-    /** Of the list while it has no more than its newest part. */
-    this.news = new News(3000);
+    /** Updates the list, as long as it shows only its newest batch. */
+    this.news = new TxnFeed(3000);
   }
 
-  /** Read the list again when something was deleted, or is there again. @param {{zxid?: string}} facts */
+  /** Reload the list when a znode is deleted or recreated. @param {{zxid?: string}} facts */
   hear(facts) {
     const concerns = (/** @type {any} */ txn) => txn.count > txn.changes.length || txn.changes.some((/** @type {string[]} */ [what]) => what === "create" || what === "delete");
     return this.news.hear(facts, async (found, { list, path }) => {
@@ -25,18 +25,18 @@ export class GoneView {
     });
   }
 
-  /** @param {import("./place.js").Place} place */
+  /** @param {import("./router.js").Place} place */
   async show(place) {
     this.news.known = null;
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted")), list);
-    if (about.is_super) return orWhyNot(list, "deleted znodes", () => this.more(list, place.path, ""));
+    if (about.is_super) return fillOrExplain(list, "deleted znodes", () => this.more(list, place.path, ""));
     fill(list, closed("deleted znodes", "Only the owner and super users see them, because no current ACL says who may read them."));
   }
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async more(list, path, before) {
-    const found = await ask("gone", { path, before });
+    const found = await apiGet("gone", { path, before });
     if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.gone.map(shown));
@@ -59,6 +59,6 @@ function shown(deleted) {
       deleted.count > 1 ? h("span", { class: "quiet" }, ` with ${counted(deleted.count - 1, "znode")} below`) : null,
       who(deleted),
     ),
-    button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: doing(() => takeBack(`Bring back ${deleted.path}`, which)) }),
+    button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: doing(() => undo(`Bring back ${deleted.path}`, which)) }),
   );
 }

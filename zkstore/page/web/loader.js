@@ -1,4 +1,4 @@
-// Fetch the page's script once the rows that came with the page are on the screen. A page that nobody sees is not drawn.
+// Load the main script after the first paint. The timer covers background tabs, which are not painted.
 const begin = /** @type {HTMLElement} */ (document.getElementById("begin"));
 
 function load() {
@@ -13,7 +13,7 @@ function load() {
 requestAnimationFrame(() => setTimeout(load));
 setTimeout(load, 200);
 
-// A row can be clicked before the script is there, which does then what was meant.
+// Record a click on a row before the main script has loaded, so that it can replay the click.
 document.querySelector("#main > *")?.addEventListener("click", (event) => {
   const { target, detail } = /** @type {MouseEvent & {target: Element}} */ (event);
   const row = target.closest(".tree-row");

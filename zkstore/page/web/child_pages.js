@@ -1,16 +1,16 @@
-import { ask } from "./api.js";
+import { apiGet } from "./api.js";
 
 const PAGE = 200;
 
 /** @typedef {{name: string, kind: string, size: number, num_children: number, changed_ms?: number, is_restricted?: boolean, mark?: any}} Row */
 
-/** The children of one znode, in pages that are fetched as the user comes near them. */
-export class Folder {
+/** The children of one znode, fetched in pages as the user scrolls. */
+export class ChildPages {
   /**
    * @param {string} path
-   * @param {string} at the moment
-   * @param {() => void} changed is called when there is more to be seen
-   * @param {string} [name] only children with this in their names
+   * @param {string} at the point in time
+   * @param {() => void} changed is called when new rows have arrived
+   * @param {string} [name] lists only the children whose names contain this
    */
   constructor(path, at, changed, name = "") {
     this.path = path;
@@ -26,7 +26,7 @@ export class Folder {
     this.mark = null;
     /** @type {Map<number, Row>} */
     this.rows = new Map();
-    /** What is shown of rows until they have been read again; it may stand in other places by now. @type {Map<number, Row>} */
+    /** Stale rows, shown until they are fetched again. Their positions may have changed. @type {Map<number, Row>} */
     this.old = new Map();
     this.refreshed = 0;
     /** @type {Set<number>} */
@@ -38,7 +38,7 @@ export class Folder {
     return this.rows.get(index) ?? this.old.get(index);
   }
 
-  /** Have rows ready. @param {number} first @param {number} last */
+  /** Fetch the pages that contain these rows. @param {number} first @param {number} last */
   async need(first, last) {
     const pages = [];
     for (let page = Math.floor(first / PAGE); page <= Math.floor(Math.max(first, last - 1) / PAGE); page++) {
@@ -47,7 +47,7 @@ export class Folder {
     await Promise.all(pages);
   }
 
-  /** Find a child by its name, with those around it. @param {string} name @returns {Promise<number>} -1 if it is not there */
+  /** Find a child by name, and fetch its neighbours. @param {string} name @returns {Promise<number>} its index, or -1 */
   async find(name) {
     for (const [index, row] of this.rows) if (row.name === name) return index;
     const found = await this.take({ around: name });
@@ -60,12 +60,12 @@ export class Folder {
     if (!(await this.take({ first: page * PAGE }))) this.asked.delete(page);
   }
 
-  /** @param {Record<string, string | number>} which @returns {Promise<any>} what was answered; null where that was an error */
+  /** @param {Record<string, string | number>} which @returns {Promise<any>} the response, or null on an error */
   async take(which) {
     const { refreshed } = this;
     try {
-      const found = await ask("children", { path: this.path, at: this.at, name: this.name, count: PAGE, ...which });
-      if (refreshed !== this.refreshed) return this.take(which); // this may be from before
+      const found = await apiGet("children", { path: this.path, at: this.at, name: this.name, count: PAGE, ...which });
+      if (refreshed !== this.refreshed) return this.take(which); // the response may predate the refresh
       this.mark = found.mark;
       this.total = found.total;
       this.matching = found.matching;
@@ -82,7 +82,7 @@ export class Folder {
     }
   }
 
-  /** Forget what is known; it is asked for again where it is seen. */
+  /** Mark all rows as stale. They are fetched again when they become visible. */
   async refresh() {
     this.refreshed++;
     this.asked.clear();

@@ -1,4 +1,4 @@
-/** Numbers and times as people read them. */
+/** Formats numbers, sizes and times for display, and splits and joins paths. */
 import { serverNow } from "./clock.js";
 import { h } from "./dom.js";
 
@@ -24,7 +24,7 @@ export function counted(count, one, many = `${one}s`) {
   return `${number(count)} ${count === 1 ? one : many}`;
 }
 
-/** With commas. `toLocaleString` does that, too, but its first call takes as long as to draw a tree. @param {number} value a whole one */
+/** Add thousands separators. The first call of `toLocaleString` would be too slow. @param {number} value an integer */
 export function number(value) {
   return String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 }
@@ -41,10 +41,10 @@ export function ago(ms) {
   return distance(value, "year");
 }
 
-/** `ago` as an element, for what is shown for long: `renewTimes` keeps it true. @param {number | null | undefined} ms @returns {HTMLElement} */
+/** Return `ago` as an element that `renewTimes` keeps up to date. @param {number | null | undefined} ms @returns {HTMLElement} */
 export const passed = (ms) => h("span", { "data-ms": ms }, ago(ms));
 
-/** Say anew how long ago things were. */
+/** Update all relative times on the page. */
 export function renewTimes() {
   for (const each of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll("[data-ms]"))) {
     const text = ago(Number(each.dataset.ms));
@@ -52,7 +52,7 @@ export function renewTimes() {
   }
 }
 
-/** `Intl.RelativeTimeFormat` takes longer to begin with than the whole page. @param {number} value @param {string} unit */
+/** Format a relative time. `Intl.RelativeTimeFormat` takes longer to initialise than the whole page. @param {number} value @param {string} unit */
 function distance(value, unit) {
   const text = counted(Math.abs(value), unit);
   return value < 0 ? `${text} ago` : `in ${text}`;
@@ -72,7 +72,7 @@ export function exactTime(ms) {
   return `${at.getDate()} ${MONTHS[at.getMonth()]} ${at.getFullYear()}, ${clock(at)}.${String(ms % 1000).padStart(3, "0")}`;
 }
 
-/** By hand, as its first call of `toLocaleTimeString` would take the browser a fifth of the first view. @param {Date} at */
+/** Format a time of day by hand, because the first call of `toLocaleTimeString` would delay the first view. @param {Date} at */
 function clock(at) {
   return [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":");
 }

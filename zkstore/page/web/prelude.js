@@ -1,4 +1,4 @@
-/** What the page's script begins with; `web_page.py` puts the style in. */
+/** The start of the bundle, which installs the style sheet. The server replaces the placeholder with the CSS. */
 const sheet = new CSSStyleSheet();
 sheet.replaceSync("{style}");
 document.adoptedStyleSheets = [sheet];

@@ -8,8 +8,8 @@ const LINE_END = /\r\n|\r|\n/g;
 /** @typedef {{kind: "same" | "old" | "new", line: string}} Piece */
 
 /**
- * The lines of two texts, with what is only in one of them. Where both are long and have little in common, the middle is
- * told as exchanged as a whole.
+ * Compute a line diff of two texts. If the part between their common prefix and suffix is too large to compare, it is
+ * reported as replaced entirely.
  * @param {string} before @param {string} after @returns {Piece[]}
  */
 export function compare(before, after) {
@@ -27,7 +27,7 @@ export function compare(before, after) {
   ];
 }
 
-/** The longest lines in common, by the table of all pairs. @param {string[]} old @param {string[]} young @returns {Piece[]} */
+/** Diff by the longest common subsequence, using dynamic programming. @param {string[]} old @param {string[]} young @returns {Piece[]} */
 function middle(old, young) {
   const exchanged = /** @type {Piece[]} */ ([
     ...old.map((line) => ({ kind: "old", line })),
@@ -58,11 +58,11 @@ function middle(old, young) {
 }
 
 /**
- * What the user has made of a text in a field of the browser, which knows one kind of line end only: each line that is still
- * there gets its old end back, and a new one what most have.
- * @param {string} before @param {string} after as the field has it @returns {string}
+ * Restore the line endings of an edited text, which a textarea normalises. Each unchanged line gets its original ending,
+ * and each new line gets the most common one.
+ * @param {string} before @param {string} after the textarea's value @returns {string}
  */
-export function withOldEnds(before, after) {
+export function withOriginalLineEnds(before, after) {
   const ends = before.match(LINE_END) ?? [];
   const count = (/** @type {string} */ end) => ends.filter((each) => each === end).length;
   const usual = ["\n", "\r\n", "\r"].reduce((best, end) => (count(end) > count(best) ? end : best));
@@ -81,7 +81,7 @@ const SAID = { same: "", old: "before: ", new: "after: " };
 /** @param {string} before @param {string} after @returns {HTMLElement} */
 export function difference(before, after) {
   const pieces = compare(before, after).filter(({ kind }) => (kind === "old" ? before : kind === "new" ? after : " "));
-  const tellsEnds = before.includes("\r") !== after.includes("\r"); // else lines would differ in nothing that is seen
+  const tellsEnds = before.includes("\r") !== after.includes("\r"); // otherwise lines would differ invisibly
   const isNear = (/** @type {number} */ at) =>
     pieces.slice(Math.max(0, at - AROUND), at + AROUND + 1).some((piece) => piece.kind !== "same");
   /** @type {HTMLElement[]} */

@@ -1,4 +1,4 @@
-/** Moments as people write them. The time zone is the reader's, as it is of all times on the page; the server may be in another one. */
+/** Parses points in time as people type them. Like all times in the UI, they are in the browser's time zone. */
 
 const SECONDS = /** @type {Record<string, number>} */ ({ s: 1, sec: 1, second: 1, m: 60, min: 60, minute: 60, h: 3600, hour: 3600, d: 86400, day: 86400, w: 604800, week: 604800 });
 const AGO = /^-?((?:\d+(?:\.\d+)?\s*[a-z]+[\s,]*)+?)(?:\s+ago)?$/;
@@ -9,7 +9,7 @@ const DAY_AND_MONTH = new RegExp(`^(\\d{1,2} [a-z]{3})[a-z]*(?: (\\d{4}))?,?(?: 
 
 /**
  * @param {string} text @param {number} now ms since 1970
- * @returns {string} as an address has it: still the same moment when the link is opened later. What is not understood stays.
+ * @returns {string} the absolute form for a URL, so that a link stays valid. Unrecognised text is returned unchanged.
  */
 export function momentOf(text, now) {
   const wanted = text.trim().toLowerCase().replace(/\s+/g, " ");
@@ -21,7 +21,7 @@ export function momentOf(text, now) {
   return `@${ms}`;
 }
 
-/** null also of "3 Feb", which has no unit of time. @param {string} text @param {number} now */
+/** Parse a relative time. Return null for other text, such as "3 Feb", which has no unit. @param {string} text @param {number} now */
 function agoOf(text, now) {
   const parts = [...(AGO.exec(text)?.[1] ?? "").matchAll(/([\d.]+)\s*([a-z]+)/g)];
   const seconds = parts.reduce((sum, [, count, unit]) => sum + Number(count) * (SECONDS[unit] ?? SECONDS[unit.replace(/s$/, "")]), 0);
@@ -40,5 +40,5 @@ function dateOf(text, now) {
   const clock = (ofDay?.[2] ?? iso?.[2] ?? named?.[3] ?? "0:00").padStart(5, "0").replace(/^(\d):/, "0$1:");
   const zone = (iso?.[3] ?? "").replace("utc", "z").replace(/(\d{2}):?(\d{2})$/, "$1:$2").toUpperCase();
   const ms = Date.parse(iso ? `${day}T${clock}${zone}` : `${day} ${clock}`);
-  return ms + (/^\d+:\d+:\d+$/.test(clock) ? 999 : 0); // a time to the second is all of that second
+  return ms + (/^\d+:\d+:\d+$/.test(clock) ? 999 : 0); // a time in whole seconds includes that second
 }

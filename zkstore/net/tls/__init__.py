@@ -1,0 +1,7 @@
+"""TLS support that the client port, the peer port and the HTTP server share.
+
+certificates   builds TLS contexts from the settings, and reloads them
+key_stores     reads PEM, DER, PKCS12, JKS and JCEKS files
+pem            normalises PEM text
+channel        runs one TLS connection over memory buffers
+"""
