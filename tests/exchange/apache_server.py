@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import socket
-import subprocess
 from pathlib import Path
 
 from tests.trials import missing
 from tests.waiting import DEADLINE_S, wait_until
 from tools.apache.differential.run import SETTINGS, reference
 from tools.harness.servers import under_test
+from tools.harness.servers.process import ServerProcess
 from zkstore.testing.ports import free_ports
 
 
@@ -26,7 +26,7 @@ class ApacheServer:
         self.data_dir = home / "data"
         self.port = free_ports(1)[0] if port is None else port
         self._settings = settings or {}
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: ServerProcess | None = None
 
     @property
     def hosts(self) -> str:
@@ -45,10 +45,9 @@ class ApacheServer:
         config = self.home / "zoo.cfg"
         settings = {**SETTINGS, **contestant.settings, **self._settings}
         config.write_text(under_test.zoo_cfg(self.data_dir, self.port, 100_000, settings))
-        with (self.home / "server.log").open("ab") as log:
-            self._process = subprocess.Popen(
-                [*contestant.command, str(config)], stdout=log, stderr=log, cwd=self.home, env={**os.environ}
-            )
+        command, log_path = [*contestant.command, str(config)], self.home / "server.log"
+        self._process = ServerProcess(command, log_path, program=None, environ=os.environ, prefix=(), cwd=self.home)
+        self._process.start()
 
     def wait_until_serves(self) -> None:
         """Wait until clients are answered."""
@@ -56,7 +55,7 @@ class ApacheServer:
 
     def _serves(self) -> bool:
         assert self._process is not None
-        assert self._process.poll() is None, self.log_text()[-3000:]
+        assert self._process.is_running, self.log_text()[-3000:]
         return under_test.is_serving(("127.0.0.1", self.port))
 
     def figures(self) -> str:
@@ -67,9 +66,8 @@ class ApacheServer:
 
     def kill(self) -> None:
         """kill -9; harmless where it does not run."""
-        if self._process is not None and self._process.poll() is None:
+        if self._process is not None:
             self._process.kill()
-            self._process.wait()
 
     def log_text(self) -> str:
         """All that it has logged."""

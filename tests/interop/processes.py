@@ -8,7 +8,6 @@ import os
 import signal
 import socket
 import subprocess
-import threading
 from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -16,6 +15,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.servers import process
 from tools.harness.servers.fork_server import Nursery
 from zkstore.testing import environment
 
@@ -40,33 +40,17 @@ def nursery(code: str) -> Nursery:
     return made
 
 
-class Copy:
-    """`zkstore ARGUMENTS` as a process that need not import everything first; several threads may look after it."""
-
-    _lock: Final = threading.Lock()
+class _ForkedProcess(process.ServerProcess):
+    """`zkstore ARGUMENTS`, forked so that it starts quickly. Waiting for its end fails the test at the deadline."""
 
     def __init__(self, arguments: Sequence[str], environ: Mapping[str, str], log_path: Path, **streams: Any) -> None:
-        self._arguments = arguments
-        with self._lock:
-            self._child = nursery(environ["PYTHONPATH"]).start("zkstore", arguments, environ, log_path, **streams)
-        self.pid: Final = self._child.pid
-
-    def poll(self) -> int | None:
-        """The exit code, or minus the signal that ended it; None while it runs."""
-        with self._lock:
-            return self._child.poll()
+        super().__init__(arguments, log_path, environ=environ, nursery=nursery(environ["PYTHONPATH"]), **streams)
 
     def wait(self) -> int:
-        """Wait for its end; the exit code."""
-        wait_until(lambda: self.poll() is not None)
-        code = self.poll()
-        assert code is not None
-        return code
-
-    def send_signal(self, number: signal.Signals) -> None:
-        """To a process that has ended, none is sent."""
-        with self._lock:
-            self._child.send_signal(number)
+        """Wait for its end, and return the exit code, or minus the signal that ended it."""
+        wait_until(lambda: not self.is_running)
+        assert self.exit_code is not None, "the process was not started"
+        return self.exit_code
 
 
 def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
@@ -74,15 +58,12 @@ def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess
     with TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder) / name for name in ("in", "out", "errors"))
         stdin.write_text(given)
-        process = Copy(arguments, ENVIRONMENT, stderr, stdin=stdin, stdout=stdout)
-        try:
-            code = process.wait()
-        finally:
-            process.send_signal(signal.SIGKILL)
+        with _ForkedProcess(arguments, ENVIRONMENT, stderr, stdin=stdin, stdout=stdout) as command:
+            code = command.wait()
         return subprocess.CompletedProcess(arguments, code, stdout.read_text(), stderr.read_text())
 
 
-class ServerProcess:
+class ServerProcess(_ForkedProcess):
     """`zkstore serve` on one data directory. The first start picks a free port; later ones keep it.
 
     Attributes:
@@ -103,24 +84,14 @@ class ServerProcess:
         self.port = 0
         self.ready_line = ""
         self._flags = flags
-        self._environment = {**ENVIRONMENT, **(environment or {})}
-        self._open_files_max = open_files_max
         self._stdout = self.log_file.with_name(self.log_file.name + ".out")
-        self._process: Copy | None = None
+        environ = {**ENVIRONMENT, **(environment or {})}
+        super().__init__(["serve"], environ, self.log_file, stdout=self._stdout, open_files_max=open_files_max)
 
     @property
     def hosts(self) -> str:
         """As clients want it."""
         return f"127.0.0.1:{self.port}"
-
-    @property
-    def pid(self) -> int:
-        assert self._process is not None, "the server was not started"
-        return self._process.pid
-
-    @property
-    def is_running(self) -> bool:
-        return self._process is not None and self._process.poll() is None
 
     def start(self) -> None:
         """Start, and wait until it serves."""
@@ -131,11 +102,8 @@ class ServerProcess:
         """Start, and do not wait: a member of an ensemble needs others to serve."""
         assert not self.is_running, "the server runs already"
         self._stdout.unlink(missing_ok=True)
-        arguments = ["serve", "--host", "127.0.0.1", "--client-port", str(self.port)]
-        arguments += ["--data-dir", str(self.data_dir), *self._flags]
-        self._process = Copy(
-            arguments, self._environment, self.log_file, stdout=self._stdout, open_files_max=self._open_files_max
-        )
+        place = ["--host", "127.0.0.1", "--client-port", str(self.port), "--data-dir", str(self.data_dir)]
+        super().start(flags=[*place, *self._flags])
 
     def wait_until_ready(self) -> None:
         """Wait until it serves."""
@@ -147,21 +115,6 @@ class ServerProcess:
     def stdout(self) -> bytes:
         """What it has printed since its last start."""
         return self._stdout.read_bytes()
-
-    def send(self, number: signal.Signals) -> None:
-        """A signal."""
-        assert self._process is not None
-        self._process.send_signal(number)
-
-    def wait(self) -> int:
-        """Wait for its end; the exit code, or minus the signal that ended it."""
-        assert self._process is not None
-        return self._process.wait()
-
-    def kill(self) -> None:
-        """kill -9: nothing is brought to an end."""
-        self.send(signal.SIGKILL)
-        self.wait()
 
     def stop(self) -> int:
         """SIGTERM, and wait; the exit code."""
@@ -175,7 +128,7 @@ class ServerProcess:
 
     def log_text(self) -> str:
         """All that it wrote to stderr, over all starts."""
-        return self.log_file.read_text() if self.log_file.exists() else ""
+        return self.log().decode()
 
     def log_records(self) -> list[dict[str, Any]]:
         """Its log, one record a line."""

@@ -23,9 +23,9 @@ from tools.harness.real_runs.faults import KINDS, OF_A_PROCESS, strike
 from tools.harness.real_runs.loads import ClientLoad, hosts, prepare
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
-from tools.harness.servers.ensemble import ASK_AGAIN_S, ServerProcess, records
 from tools.harness.servers.ensemble_under_test import SERVERS, ContestingEnsemble, ContestingServer
-from tools.harness.servers.under_test import START_S_MAX, ContestantError, four_letter_word
+from tools.harness.servers.process import ASK_AGAIN_S, START_S_MAX, ServerProcess, records
+from tools.harness.servers.under_test import ContestantError, four_letter_word
 from zkstore.testing.ports import free_ports
 
 _RECEIVE_BYTES: Final = 1 << 18

@@ -34,7 +34,6 @@ from tools.harness.real_runs.loads import (
 )
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
-from tools.harness.servers.ensemble import ASK_AGAIN_S, ENDS_WITH_PARENT, ServerProcess
 from tools.harness.servers.ensemble_under_test import (
     SERVERS,
     ContestingEnsemble,
@@ -43,6 +42,7 @@ from tools.harness.servers.ensemble_under_test import (
     takes_a_write,
 )
 from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.process import ASK_AGAIN_S, ENDS_WITH_PARENT, ServerProcess
 from tools.harness.servers.under_test import Contestant, ContestantError
 from zkstore.takeover.takeover import Step
 

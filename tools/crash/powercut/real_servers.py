@@ -27,7 +27,8 @@ from tools.crash.powercut.events import Milestone, Recording
 from tools.crash.powercut.markers import witnessed
 from tools.crash.powercut.recorder import Recorder
 from tools.harness.real_runs.loads import ClientLoad
-from tools.harness.servers.ensemble import ServerNetwork, ServerProcess
+from tools.harness.servers.ensemble import ServerNetwork
+from tools.harness.servers.process import ServerProcess
 from zkstore import client
 from zkstore.configuration import config as configuration
 from zkstore.errors import ZkStoreError

@@ -18,7 +18,7 @@ from tools.crash.torture.servers import TortureStage
 from tools.crash.torture.worker import clock_file
 from tools.harness.real_runs.faults import strike
 from tools.harness.servers import clock
-from tools.harness.servers.ensemble import ServerProcess
+from tools.harness.servers.process import ServerProcess
 from zkstore.client import Client, connect
 from zkstore.errors import ClientError, NoNodeError
 

@@ -26,8 +26,8 @@ from tools.crash.torture.servers import TortureStage
 from tools.crash.torture.worker import STYLES, WorkerOrders, clock_file
 from tools.harness.command_line import Tell
 from tools.harness.servers import clock
-from tools.harness.servers.ensemble import ServerProcess
 from tools.harness.servers.fork_server import Nursery
+from tools.harness.servers.process import ServerProcess
 from tools.harness.servers.under_test import Contestant
 
 _PRELOADED: Final = ("tools.crash.torture.registry", "zkstore.client.client", "asyncio", "trio")

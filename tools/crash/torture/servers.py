@@ -13,8 +13,9 @@ import trio
 
 from tools.crash.nemesis.network import Namespaces
 from tools.crash.torture.evidence import LoggedChange, ServerLog
-from tools.harness.servers.ensemble import ENDS_WITH_PARENT, ServerNetwork
+from tools.harness.servers.ensemble import ServerNetwork
 from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, srvr_line
+from tools.harness.servers.process import ENDS_WITH_PARENT
 from tools.harness.servers.under_test import Contestant, ContestantError, RunningServer
 
 _TICKS_A_TIMEOUT: Final = 10

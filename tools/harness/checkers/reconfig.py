@@ -16,7 +16,7 @@ IDENTITY: Final = Identity("digest", digest_id(CREDENTIAL))
 
 
 def unlike(members: Membership, request: object) -> str:
-    """What in `reconfig` is not as the request, which has just been granted, would have it; empty if all of it is."""
+    """What in `members` is not as the request, which has just been granted, would have it; empty if all of it is."""
     assert isinstance(request, ReconfigRequest), "nothing else changes members"
     lines = set(members.lines())
     if request.new_members is not None:

@@ -21,6 +21,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -56,7 +57,7 @@ class Child:
 
 
 class Nursery:
-    """A handle on the process that others are forked from. Close it in the end."""
+    """A handle on the process that others are forked from. Threads may share it. Close it in the end."""
 
     def __init__(self, environ: Mapping[str, str] | None = None, preloaded: Sequence[str] = ()) -> None:
         """`environ` says which code is imported: this zkstore by default. `preloaded` names further modules."""
@@ -66,6 +67,7 @@ class Nursery:
             command, env=environ or environment.for_servers(), pass_fds=(theirs.fileno(),), stdin=subprocess.DEVNULL
         )
         theirs.close()
+        self._lock = threading.Lock()
         self._unread = b""
         self._codes: dict[int, int | None] = {}
 
@@ -90,17 +92,19 @@ class Nursery:
             "log": str(log_path),
             "open_files_max": open_files_max,
         }
-        self._socket.sendall(json.dumps(request).encode() + b"\n")
-        known = len(self._codes)
-        while len(self._codes) == known:
-            self._hear(waits=True)
-        return Child(self, next(reversed(self._codes)))
+        with self._lock:
+            self._socket.sendall(json.dumps(request).encode() + b"\n")
+            known = len(self._codes)
+            while len(self._codes) == known:
+                self._hear(waits=True)
+            return Child(self, next(reversed(self._codes)))
 
     def code_of(self, pid: int, *, waits: bool = False) -> int | None:
         """How a process of the nursery's has ended; None if it has not. If it `waits`, it does for the next news."""
-        if self._codes[pid] is None:
-            self._hear(waits=waits)
-        return self._codes[pid]
+        with self._lock:
+            if self._codes[pid] is None:
+                self._hear(waits=waits)
+            return self._codes[pid]
 
     def close(self) -> None:
         """Kill all processes that are left. Closing twice is harmless."""

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from tools.harness import load, old_releases
 from tools.harness.load_requests import GET_DATA, read_request
+from tools.harness.servers.process import START_S_MAX, ServerProcess
 from zkstore.testing.ports import free_ports
 
 APACHE_ENVIRONMENT = Path("/usr/share/zookeeper/bin/zkEnv.sh")
@@ -29,8 +30,6 @@ CHECKOUT = Path(__file__).resolve().parents[3]
 SUPER_CREDENTIAL = b"super:secret"
 """The super user's login, on servers where a test has to read or delete znodes regardless of their ACLs."""
 
-START_S_MAX = 300.0
-STOP_S_MAX = 120.0
 POLL_S = 0.002
 """How often a starting server is asked: the error of a start's time."""
 
@@ -188,7 +187,6 @@ class RunningServer:
     ) -> None:
         self.contestant = contestant
         self.address = ("127.0.0.1", port or free_ports(1)[0])
-        self._log = home / "server.log"
         data_dir = home / "data"
         data_dir.mkdir(parents=True, exist_ok=True)
         config = home / "zoo.cfg"
@@ -196,11 +194,12 @@ class RunningServer:
         python_path = filter(None, [str(contestant.code), os.environ.get("PYTHONPATH")])
         environment = {**os.environ, **contestant.environment, "PYTHONPATH": os.pathsep.join(python_path)}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package is compiled.
+        command = [*contestant.command, str(config)]
+        self._process = ServerProcess(
+            command, home / "server.log", program=None, environ=environment, prefix=(), cwd=home
+        )
         self._began = time.perf_counter()
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                [*contestant.command, str(config)], stdout=log, stderr=log, cwd=home, env=environment
-            )
+        self._process.start()
 
     @property
     def addresses(self) -> list[load.Address]:
@@ -243,9 +242,9 @@ class RunningServer:
                 return
 
     def _check_starting(self) -> None:
-        status = self._process.poll()
+        status = self._process.exit_code
         if status is not None:
-            tail = self._log.read_text(errors="replace")[-2000:]
+            tail = self._process.log().decode(errors="replace")[-2000:]
             raise ContestantError(f"{self.contestant.name} ended with status {status} while starting; it said:\n{tail}")
         if time.perf_counter() - self._began > START_S_MAX:
             raise ContestantError(f"{self.contestant.name} did not answer within {START_S_MAX:.0f} s")
@@ -275,14 +274,8 @@ class RunningServer:
 
     def kill(self, signal_number: signal.Signals = signal.SIGKILL) -> None:
         """Send a signal, and do not wait."""
-        self._process.send_signal(signal_number)
+        self._process.send(signal_number)
 
     def stop(self) -> None:
         """Stop in order (SIGTERM), or at once if that takes too long."""
-        if self._process.poll() is None:
-            self._process.send_signal(signal.SIGTERM)
-        try:
-            self._process.wait(STOP_S_MAX)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        self._process.stop()
