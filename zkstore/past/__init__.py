@@ -1,13 +1,14 @@
-"""Every question about the past, for clients, the page and commands alike.
+"""Queries about the tree's history, shared by the client protocol, the web UI and the command line.
 
-    asker        may this caller see this past value
-    clearances   may it copy a whole past tree
-    undo         what would undo this change
-    walk         what happened, txn by txn, forwards or backwards
-    quick        a few past znodes, without the whole tree of then
-    trees        the tree as of any moment, from memory or from files
-    tree_at      what such a tree can be asked, and which zxid a moment is
-    files        a data directory, kept open between questions
+    access          which past values a caller may see
+    copy_check      whether a caller may copy a whole past tree
+    undo            the writes that would undo a change
+    walk            scans of the log, forwards or backwards
+    mirror_replay   the changes that a reconnecting mirror has missed
+    partial_tree    a few past znodes, found without rebuilding the whole tree
+    trees           the tree at any point in time, from memory or from files
+    tree_at         the interface of those trees
+    files           the files of a data directory, kept open between queries
 
-Elsewhere: how files are read (`inspection`), answers to clients (`server.history`), JSON for the browser (`page`).
+`inspection` reads the files, `server.history` replies to clients, and `page` makes JSON for the browser.
 """

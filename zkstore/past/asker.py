@@ -1,18 +1,18 @@
-"""Who may see what of the past: the one rule, for every way in.
+"""Access control for history. Every interface to history applies these rules.
 
-    a value          needs READ by the znode's ACL of then and of today, so closing a znode closes its past, too
-    a digest         in an ACL needs ADMIN, then and today
-    a name           belongs to the parent: it needs READ, then and today, up to the znode that the caller named
-    what is gone     or was made anew since is for super alone, because no ACL of today could let anybody else in
+    a value           needs READ in both the znode's past and its current ACL, so restricting a znode hides its past too
+    an ACL's digest   needs ADMIN in both ACLs
+    a child's name    needs READ in both ACLs of each ancestor, up to the znode that the caller named
+    a deleted znode   is visible to super only, even if it was re-created, because no current ACL covers it
 
-A mirror that resumes is the one exception to the last line. Its ticket shows that it was there, so it gets what it
-would have got if it had stayed, also of znodes that are gone. What is closed today is still closed to it. A ticket that
-could have been worked out from a slice shows nothing, and is no exception (`wire.mirror`).
+A resuming mirror is the only exception to the last rule. Its mirror ticket proves that it was connected, so it receives
+what it would have received had it stayed, including deleted znodes. Znodes that it may not read now remain hidden. A
+ticket that could have been computed from a slice of history proves nothing and gives no such right (`wire.mirror`).
 
-A refusal does not reveal that a znode was there once, and names no path but the one that the caller named. With
-skipACL, no ACL of then or of today is checked, but what is gone stays gone.
+An error never reveals that a znode once existed, and names only the path that the caller gave. With skipACL no ACL is
+checked, but deleted znodes remain hidden.
 
-`then` and `today` are a znode's records (`model.record`), or None where there is no such znode.
+The parameters `then` and `today` are a znode's past and current record (`model.record`), or None if it does not exist.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from zkstore.past.tree_at import RecordOf, TreeAt
 
 
 class Sight(Enum):
-    """What a caller gets to see of a past znode."""
+    """How a past znode appears to a caller."""
 
     SHOWN = 0
     CLOSED = 1
@@ -38,7 +38,7 @@ class Sight(Enum):
 
 
 class HistoryAsker(NamedTuple):
-    """A caller that asks about the past. `skips_acls` and `any_sasl_user` are the server's settings (`model.acl`)."""
+    """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`)."""
 
     identities: tuple[Identity, ...]
     skips_acls: bool = False
@@ -46,36 +46,37 @@ class HistoryAsker(NamedTuple):
 
     @property
     def is_super(self) -> bool:
-        """Whether everything is shown: what is gone, sessions' passwords, the log as it is."""
+        """Whether the caller may see everything, including deleted znodes, session passwords and the raw log."""
         return acls.has_super(self.identities)
 
     def may(self, permission: int, *acls_: tuple[Acl, ...]) -> bool:
-        """Whether each of these ACLs gives the permission."""
+        """Return whether every one of these ACLs grants the permission."""
         return self.skips_acls or all(
             acls.allows(acl, permission, self.identities, self.any_sasl_user) for acl in acls_
         )
 
     def demand_open(self, path: bytes, today: bytes | None) -> None:
-        """Raises NoAuthError where the znode is there today and closed."""
+        """Raise NoAuthError if the znode exists now and the caller may not read it."""
         if today is not None and not self.may(acls.READ, acl_of(today)):
             raise NoAuthError(path)
 
     # --- values -------------------------------------------------------------------------------------
 
     def sight(self, zxid: int, then: bytes | None, today: bytes | None) -> Sight:
-        """What the caller sees, as of `zxid`, of a znode that it names."""
+        """Return how a znode that the caller has named appears to it at `zxid`."""
         if self.is_super:
             return Sight.ABSENT if then is None else Sight.SHOWN
         if today is None:
             return Sight.ABSENT
         if not self.may(acls.READ, acl_of(today)):
-            return Sight.CLOSED  # also for a younger znode, so that the answer reveals nothing of an earlier one
+            # This also covers a znode created after `zxid`, so that the reply reveals nothing about an earlier one.
+            return Sight.CLOSED
         if then is None or not lives_since(zxid, today):
             return Sight.ABSENT
         return Sight.SHOWN if self.may(acls.READ, acl_of(then)) else Sight.CLOSED
 
     def shown(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
-        """`then`, if `sight` allows it. Raises NoAuthError or NoNodeError."""
+        """Return `then` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
         sight = self.sight(zxid, then, today)
         if sight is Sight.CLOSED:
             raise NoAuthError(path)
@@ -84,7 +85,7 @@ class HistoryAsker(NamedTuple):
         return then
 
     def record(self, tree: TreeAt, path: bytes, today_of: RecordOf) -> bytes:
-        """As `shown`, out of a tree that may also be today's."""
+        """Like `visible_record`, but read the record from `tree`, which may be the current tree."""
         record = tree.get(path)
         if not tree.is_now:
             return self.shown(path, tree.zxid, record, today_of(path))
@@ -94,18 +95,18 @@ class HistoryAsker(NamedTuple):
         return record
 
     def sees_version(self, czxid: int, today: bytes | None, *acls_then: tuple[Acl, ...]) -> bool:
-        """As `sight`, where only the czxid and the ACLs of then are known."""
+        """Return whether a past version is visible, given only its czxid and its ACLs."""
         if self.is_super:
             return True
         return today is not None and czxid_of(today) == czxid and self.may(acls.READ, acl_of(today), *acls_then)
 
     def sees_change(self, before: bytes | None, after: bytes | None, today: bytes | None) -> bool:
-        """Whether the caller sees each side of a change that has a znode."""
+        """Return whether the caller may see the znode both before and after a change, as far as it existed."""
         sides = (record for record in (before, after) if record is not None)
         return self.is_super or all(self.sees_version(czxid_of(side), today, acl_of(side)) for side in sides)
 
     def resumes(self, path: bytes, top: bytes, today_of: RecordOf) -> bool:
-        """Whether a mirror of `top` gets a value that it has missed, given that the ACLs of then allowed it."""
+        """Return whether a mirror of `top` may receive a missed value that the past ACLs allowed it to read."""
         while (today := today_of(path)) is None or self.may(acls.READ, acl_of(today)):
             if path in (top, ROOT):
                 return True
@@ -115,12 +116,12 @@ class HistoryAsker(NamedTuple):
     # --- digests ------------------------------------------------------------------------------------
 
     def acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
-        """The ACL of a znode that is shown, with its digests redacted unless the caller may see them."""
+        """Return the ACL of a visible znode, with its digests redacted unless the caller may see them."""
         acl = acl_of(then)
         return acl if self._administers(acl, today) else acls.redact(acl)
 
     def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
-        """Whether the caller may have all of a znode, with the digests in its ACL."""
+        """Return whether the caller may see the entire znode, including the digests in its ACL."""
         if self.sight(zxid, then, today) is not Sight.SHOWN:
             return False
         acl = acl_of(then)
@@ -132,14 +133,17 @@ class HistoryAsker(NamedTuple):
     # --- names --------------------------------------------------------------------------------------
 
     def names_child(self, zxid: int, today: bytes | None) -> bool:
-        """Whether a child that was there as of `zxid` is listed, given that its parent is shown."""
+        """Return whether a child that existed at `zxid` may be listed under its visible parent."""
         return self.is_super or lives_since(zxid, today)
 
     def finds(
         self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
     ) -> bool:
-        """Whether listing children from `top` down leads to a name. `open_parents` is a cache for this tree and top."""
-        passed: list[bytes] = []  # each of these parents is open if the rest of the way up is
+        """Return whether the caller could find `path` by listing children from `top` downwards.
+
+        `open_parents` caches results, and is valid for one tree and one `top`.
+        """
+        passed: list[bytes] = []  # These parents are readable if all the remaining ancestors are.
         is_found = True
         while is_found and path not in (top, ROOT):
             if not tree.is_now and not self.names_child(tree.zxid, today_of(path)):
@@ -165,9 +169,10 @@ class HistoryAsker(NamedTuple):
         today_of: RecordOf,
         acl_then: Callable[[bytes], tuple[Acl, ...] | None],
     ) -> bool:
-        """Whether the caller learns that the txn `zxid` touched a znode at or below `top`.
+        """Return whether the caller may learn that txn `zxid` changed `path`, which is at or below `top`.
 
-        `acl_then` gives an ACL as of that txn, or None if it is still the same. It may be slow, so it is asked last.
+        `acl_then` returns a znode's ACL at that txn, or None if it has not changed since. It may be slow, so it is
+        called last.
         """
         if self.is_super:
             return True
@@ -186,5 +191,5 @@ class HistoryAsker(NamedTuple):
 
 
 def lives_since(zxid: int, today: bytes | None) -> bool:
-    """Whether today's znode was already there as of `zxid`, and not deleted or made anew since."""
+    """Return whether the current znode already existed at `zxid`, and so has not been re-created since."""
     return today is not None and czxid_of(today) <= zxid

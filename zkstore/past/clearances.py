@@ -1,10 +1,10 @@
-"""Whether a caller may copy a whole past tree: all of it, or nothing.
+"""The all-or-nothing check of whether a caller may copy a whole past tree.
 
-A tree is copied slice by slice, and a slice begins wherever the caller says. If each slice were judged by itself,
-refusals would reveal where something is hidden, and the next request could begin after it. So every slice is refused
-if the whole tree has anything that the caller may not have.
+A tree is copied in slices, and the caller chooses where each slice starts. If slices were checked separately, the
+errors would reveal where a hidden znode is, and the next request could skip it. So every slice is refused if the tree
+contains any znode that the caller may not copy.
 
-One pass through the tree is enough. What changes meanwhile is in the log, which is read before the next slice.
+The tree is scanned only once. Later changes are read from the log before the next slice.
 """
 
 from __future__ import annotations
@@ -24,33 +24,33 @@ _KEPT: Final = 16
 
 
 class TreeThen(Protocol):
-    """The whole tree as of one zxid; `inspection.view.View` is one."""
+    """The complete tree at one zxid, such as an `inspection.view.View`."""
 
     zxid: int
     digest: int
     sessions: dict[int, SessionRecord]
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record; None where there was no such znode."""
+        """Return a znode's record, or None if it did not exist."""
 
     def znodes(self, *, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """Every (path, record), in the order of paths, those after `after`."""
+        """Yield (path, record) for every znode in path order, starting after `after`."""
 
     def children(self, path: bytes, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """The children of a znode as (name, record), in order, those after the name `after`."""
+        """Yield (name, record) for a znode's children in order, starting after the name `after`."""
 
 
 class _Finding(NamedTuple):
-    """The result for a tree and a caller, as of `zxid`. `obstacle` is a znode that it may not have, if there is one."""
+    """The result for one tree and caller, valid at `zxid`. `obstacle` is a znode that the caller may not copy."""
 
     zxid: int
     obstacle: bytes | None
 
 
 class Clearances:
-    """Keeps the last few results.
+    """Checks whether a caller may copy a tree, and caches the most recent results.
 
-    `segments` and `demand_sound` are the methods of `Files`; `today` reads today's tree.
+    The first two arguments are methods of `HistoryFiles`. `today` reads the current tree.
     """
 
     def __init__(
@@ -65,22 +65,23 @@ class Clearances:
         self._findings: dict[tuple[int, HistoryAsker], _Finding] = {}
 
     def has_all(self, asker: HistoryAsker, view: TreeThen, end_zxid: int) -> bool:
-        """Whether `asker` may copy every znode of `view`, by a tree of today that is as of `end_zxid` at least."""
+        """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
         if asker.is_super:
             return True
         key = view.zxid, asker
         finding = self._findings.pop(key, None)
         obstacle = self._obstacle(asker, view, self._suspects(view, finding, end_zxid))
         if finding is not None and finding.obstacle is not None and obstacle is None:
-            obstacle = self._obstacle(asker, view, view.znodes())  # there may be others
+            # The known obstacle is gone, but there may be others.
+            obstacle = self._obstacle(asker, view, view.znodes())
         self._demand_sound(view)
-        self._findings[key] = _Finding(end_zxid, obstacle)  # the last is the one used last
+        self._findings[key] = _Finding(end_zxid, obstacle)  # Reinserting keeps the dict in LRU order.
         while len(self._findings) > _KEPT:
             del self._findings[next(iter(self._findings))]
         return obstacle is None
 
     def _suspects(self, view: TreeThen, finding: _Finding | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
-        """Znodes among which there is an obstacle, if there is any."""
+        """Return the znodes to check. If the tree has any obstacle, one is expected among them."""
         if finding is None:
             return view.znodes()
         if finding.obstacle is not None:
@@ -90,12 +91,12 @@ class Clearances:
                 changed = self._changed(finding.zxid, end_zxid)
             except (DamageError, MovedOnError):
                 raise
-            except StorageError:  # the log does not reach back so far any more
+            except StorageError:  # The log no longer reaches back that far.
                 return view.znodes()
         return [(path, record) for path in changed if (record := view.get(path)) is not None]
 
     def _changed(self, after_zxid: int, end_zxid: int) -> set[bytes]:
-        """Znodes that went, came, or got another ACL."""
+        """Return the paths of znodes that were created, deleted or given a new ACL."""
         return {
             path
             for segment in self._segments(after_zxid, end_zxid)

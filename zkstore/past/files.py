@@ -1,6 +1,6 @@
-"""The past trees and the segments in a data directory, read beside the server that owns it.
+"""Reads past trees and log segments from a data directory while its server is running.
 
-Sources and views stay open between the requests of a client that goes through a tree.
+Sources and views stay open between requests, because a client usually walks through a tree in many of them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from zkstore.inspection.view import View
 from zkstore.wire.segment import Segment
 
 Guard = Callable[[str, str], Callable[..., None]]
-"""`server.memory.guard`, which stops a view before it fills the memory."""
+"""The type of `server.memory.guard`, which aborts building a view before it exhausts memory."""
 
 _VIEWS_MAX: Final = 4
 _ATTEMPTS: Final = 10
@@ -32,7 +32,7 @@ class Files:
     def __init__(
         self, data_dir: Path, log_directory: Path | None, guard: Guard | None = None, *, stays_open: bool = False
     ) -> None:
-        """With `stays_open`, a source that a newer one has replaced can still be read, until `tidy`."""
+        """With `stays_open`, a source that was replaced by a newer one remains readable until `close_replaced`."""
         self._guard = guard
         self._data_dir = data_dir
         self._log_directory = log_directory
@@ -43,7 +43,7 @@ class Files:
         self._views: dict[int, tuple[Source, View]] = {}
 
     def close(self) -> None:
-        """Let go of all files; the next question opens them again."""
+        """Close all files. The next query reopens them."""
         self.tidy()
         for source, _ in self._views.values():
             source.close()
@@ -53,13 +53,13 @@ class Files:
             self._source = None
 
     def tidy(self) -> None:
-        """Close the sources that were replaced. Call it when nothing reads them any more."""
+        """Close the sources that were replaced. Call this only when nothing is reading them."""
         for source in self._replaced:
             source.close()
         self._replaced.clear()
 
     def newest(self, end_zxid: int) -> Source:
-        """A source that reaches to `end_zxid` at least."""
+        """Return a source that reaches at least `end_zxid`."""
         source, now_s = self._source, time.monotonic()
         if source is not None and (source.facts.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
             self._replaced.append(source)
@@ -72,28 +72,30 @@ class Files:
         return source
 
     def _opened(self, zxid: int) -> Source:
-        """A source that reaches to `zxid`, which is on disk or about to be. What is read beside a writer may be a
-        moment older, too."""
+        """Open a source that reaches `zxid`, which is on disk or about to be.
+
+        This retries, because a reader can lag slightly behind the writer.
+        """
         for attempt in range(_ATTEMPTS):
             time.sleep(_PAUSE_S * attempt)
             source = open_source(self._data_dir, log_directory=self._log_directory)
-            source.facts.pasts = []  # What this machine's directories are called is not for clients to know.
+            source.facts.pasts = []  # Do not reveal this machine's directory names to clients.
             if source.facts.end.zxid >= zxid:
                 return source
             source.close()
         raise DamageError(f"the log cannot be read up to {zxid:#x}")
 
     def view(self, zxid: int) -> View:
-        """The tree as of `zxid`. For a zxid between two epochs, it is the last tree of the earlier one."""
+        """Return the tree at `zxid`. A zxid between two epochs gives the last tree of the earlier one."""
         found = self._views.pop(zxid, None) or self._opened_view(zxid)
-        self._views[found[1].zxid] = found  # the last is the one used last
+        self._views[found[1].zxid] = found  # Reinserting keeps the dict in LRU order.
         while len(self._views) > _VIEWS_MAX:
             self._views.pop(next(iter(self._views)))[0].close()
         _demand_sound(found[0])
         return found[1]
 
     def _opened_view(self, zxid: int) -> tuple[Source, View]:
-        """Open a view, and use the one that is already open if it is of the same tree."""
+        """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
         source = self._opened(zxid)
         try:
             view = copy_context().run(self._guarded_view, source, zxid)
@@ -110,17 +112,17 @@ class Files:
         return same
 
     def _guarded_view(self, source: Source, zxid: int) -> View:
-        """A view holds all znodes that have changed since a snapshot, and these may not fit into the memory."""
+        """Build a view under the memory guard: it holds every znode changed since a snapshot, which may not fit."""
         if self._guard is not None:
             GUARD.set(self._guard("the tree of that moment", "Run the command on a copy of the data directory"))
         return source.view(zxid)
 
     def demand_sound(self, view: View) -> None:
-        """Raises DamageError where what was read of a view may not be all."""
+        """Raise DamageError if what was read from the view may be incomplete."""
         _demand_sound(self._views[view.zxid][0])
 
     def crc_at(self, view: View) -> int:
-        """The CRC of the segment that ends where the view is; 0 where none does that is known."""
+        """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
         source, zxid = self._views[view.zxid][0], view.zxid
         last = next(source.segments(zxid - 1, zxid), None)
         if last is not None and last.last_zxid == zxid:
@@ -131,7 +133,7 @@ class Files:
         return known.get(zxid, 0)
 
     def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:
-        """The segments between two zxids, with none missing. Raises StorageError where history begins later."""
+        """Yield the segments between two zxids, without gaps. Raise StorageError if some are no longer kept."""
         if after_zxid >= end_zxid:
             return
         source = self.newest(end_zxid)
@@ -156,6 +158,6 @@ def _demand_sound(source: Source) -> None:
 
 
 def _end_up_to(source: Source, zxid: int) -> int:
-    """The last txn up to there that the log has; 0 for none."""
+    """Return the last zxid in the log that is not after `zxid`, or 0 if there is none."""
     last = next(source.segments_back(zxid), None)
     return 0 if last is None else min(last.last_zxid, zxid)

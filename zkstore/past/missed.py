@@ -1,6 +1,7 @@
-"""What a mirror has missed, read from the log (`wire.mirror`).
+"""Replays from the log the changes that a mirror missed while it was disconnected (`wire.mirror`).
 
-The client gets exactly what it would have got if it had stayed, or nothing. `HistoryAsker.resumes` decides.
+The client receives exactly what it would have received had it stayed, or nothing. `HistoryAccess.may_resume` decides
+which.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _NOTED_MAX: Final = 250_000
 
 
 def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker, today: RecordOf) -> Piece:
-    """The first part of a gap, up to the end of a segment. Raises StorageError, which says why there is none."""
+    """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None
     size = looked_at = 0
@@ -71,13 +72,13 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker,
 
 
 def _is_of_the_living(entry: Entry, today: RecordOf) -> bool:
-    # A multi can make a znode anew, and then the czxid does not tell the two apart.
+    # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
     return entry[0] != mirror.DELETED and lives_since(entry[1], today(entry[2]))
 
 
 def _check_ticket(gap: Gap, first: Segment) -> None:
     right = mirror_entries.ticket(mirror_entries.viewpoint(gap.top, gap.identities), first.prev_zxid, first.prev_crc)
-    # Where a log begins without a CRC, anybody could work out the ticket.
+    # If the log starts without a CRC, anybody could compute the ticket.
     if not first.prev_crc or first.prev_zxid != gap.after_zxid or not compare_digest(gap.ticket, right):
         raise StorageError("its copy is of another history, or was made with other identities")
 
@@ -89,10 +90,10 @@ def _steps(segment: Segment, top: bytes) -> list[Step]:
 
 
 class PastAcls:
-    """Finds the ACL that a znode had, without working out the whole tree of then, which takes seconds.
+    """Finds a znode's past ACL without rebuilding the whole past tree, which takes seconds.
 
-    It reads the log once from a checkpoint or snapshot on, for all mirrors, and notes each ACL that is set. It leaves
-    out the znodes that are created open, which are nearly all.
+    It reads the log once for all mirrors, starting at a checkpoint or snapshot, and records each ACL that is set. It
+    skips znodes that are created with the open ACL, which nearly all are.
     """
 
     def __init__(self, files: Files) -> None:
@@ -102,7 +103,7 @@ class PastAcls:
         self._count = 0
 
     def before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
-        """An ACL that lets the client read a znode if, and only if, it could where the gap begins.
+        """Return an ACL that lets the client read a znode if and only if it could at the start of the gap.
 
         Raises StorageError.
         """
@@ -120,7 +121,8 @@ class PastAcls:
             raise MovedOnError(f"the tree as of {self._base_zxid:#x} is not kept any more") from error
         if record is None or may_read(acl_of(record)):
             return OPEN_ACL
-        record = self._files.view(zxid).get(path)  # It was closed, and may have been made anew and open since.
+        # It was unreadable at the base, but may have been re-created with the open ACL since.
+        record = self._files.view(zxid).get(path)
         if record is None:
             raise StorageError(f"the tree as of {zxid:#x} does not fit the log")
         return acl_of(record)

@@ -1,12 +1,12 @@
-"""A few znodes as of a moment, found without working out the whole tree of then, so that a slider can move quickly.
+"""Finds a few past znodes without rebuilding the whole tree, so that the web UI's time slider responds quickly.
 
-`QuickTree` tries three ways, the cheapest first:
+`PartialTree` tries three methods, the cheapest first:
 
-    GrownZnodes   Most znodes have only gained children since, and each child's czxid says when it came. The parent's
-                  Stat shows whether any has gone: cversion counts those that came and went, numChildren what is left.
-    Trail         reads the txns since the last checkpoint or snapshot once, for many moments, and keeps what concerns
-                  each wanted znode in a `Life`.
-    the whole tree of then, for all the rest.
+1. `ChildCreationIndex`. Most znodes have only gained children, and each child's czxid says when it was created. The
+   parent's Stat shows whether any was deleted: cversion counts creations and deletions, numChildren what is left.
+2. `ZnodeTracer` reads the txns since the last checkpoint or snapshot once, for many points in time, and records the
+   changes of each wanted znode in an `Incarnation`.
+3. The whole tree at that zxid is rebuilt.
 """
 
 from __future__ import annotations
@@ -52,19 +52,19 @@ _NOTE_BYTES: Final = 100
 _LIFE_BYTES: Final = 600
 _BEGIN: Final = attrgetter("begin_zxid")
 _ANY: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
-"""Stands for znodes that have to be there, whatever they are."""
+"""A placeholder record for znodes that must exist, but whose contents do not matter."""
 _ZXID: Final = itemgetter(0)
 
 
 class QuickTree:
-    """A `TreeAt` as of `zxid` that finds only the znodes that you ask for."""
+    """A `TreeAt` for `zxid` that computes only the znodes that are requested."""
 
     is_now = False
 
     def __init__(
         self, zxid: int, now: Callable[[], TreeAt], whole: Callable[[], TreeAt], growth: GrownZnodes, trail: Trail
     ) -> None:
-        """`whole` gives the whole tree of then, which takes long; `trail` begins at or before it."""
+        """`whole` builds the complete tree at `zxid`, which is slow. `trail` must start at or before `zxid`."""
         self.zxid = zxid
         self._now = now
         self._whole = whole
@@ -75,23 +75,23 @@ class QuickTree:
         self._names: dict[bytes, list[bytes]] = {}
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record."""
+        """Return a znode's record, or None."""
         self.expect((path,))
         return self._known[path]
 
     def expect(self, paths: Iterable[bytes]) -> None:
-        """These znodes are asked for next: find them all in one go."""
+        """Look up these znodes in one batch, because they will be requested next."""
         if left := self._not_grown(paths):
             self._find(left, ())
 
     def names(self, path: bytes) -> list[bytes]:
-        """The names of a znode's children, sorted."""
+        """Return the sorted names of a znode's children."""
         if path not in self._names:
             self._not_grown((path,))
             record = self._known.get(path)
             names = self._names_left(path, record) if record is not None and path in self._grown else None
             if names is None:
-                # The caller will ask for these children next, so one pass through the log finds them, too.
+                # The caller will request these children next, so find them in the same scan of the log.
                 likely = [paths_.join(path, name) for name in self._now().names(path)[:_LIKELY]]
                 self._find([path, *self._not_grown(likely)], (path,))
                 names = self._names[path] if path in self._names else self._whole().names(path)
@@ -99,25 +99,26 @@ class QuickTree:
         return self._names[path]
 
     def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
-        """A znode's children as (name, record)."""
+        """Return (name, record) for each child of a znode."""
         return self._whole().children(path)
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """A znode and all below it, some at a time."""
+        """Yield a znode and its descendants in batches."""
         return self._whole().slices(below)
 
     def _not_grown(self, paths: Iterable[bytes]) -> list[bytes]:
-        """Find what `GrownZnodes` can, and return the other paths."""
+        """Resolve the paths that `ChildCreationIndex` can, and return the others."""
         asked = [path for path in paths if path not in self._known]
         if plain := [path for path in asked if not _is_counted_silently(path)]:
-            with suppress(StorageError):  # where the trail's beginning is not kept any more, the whole tree may be
+            # The tracer's base may have been purged while the whole tree is still available.
+            with suppress(StorageError):
                 grown = self._growth.records(plain, self.zxid, self._now(), self._trail.base())
                 self._known.update(grown)
                 self._grown.update(grown)
         return [path for path in asked if path not in self._known]
 
     def _names_left(self, path: bytes, record: bytes) -> list[bytes] | None:
-        """The names of a grown znode's children; None where some have gone since its record was found."""
+        """Return the children's names of a znode that has only gained children, or None if some were deleted since."""
         now = self._now()
         names, today = now.names(path), now.get(path)
         if today is None or records_.stat_of(today).pzxid > self.zxid:
@@ -125,22 +126,24 @@ class QuickTree:
         return names if len(names) == records_.stat_of(record).num_children else None
 
     def _find(self, wanted: list[bytes], opened: tuple[bytes, ...]) -> None:
-        """Find these znodes, and the children's names of those `opened`, by reading the log."""
+        """Scan the log for the `wanted` znodes, and for the children's names of the `opened` ones."""
         followed = [path for path in wanted if path != CONFIG and not path.startswith(QUOTA_ROOT + b"/")]
         try:
             self._trail.follow(followed, self.zxid, opened=[path for path in opened if path in followed])
             self._known.update((path, self._trail.record(path, self.zxid)) for path in followed)
             self._names.update((path, self._trail.names(path, self.zxid)) for path in opened if path in followed)
         except (StorageError, LookupError):
-            pass  # the log is damaged; the whole tree has other ways, or says so
+            pass  # The log is damaged. Building the whole tree either works around that or reports it.
         if left := [path for path in wanted if path not in self._known]:
             whole = self._whole()
             self._known.update((path, whole.get(path)) for path in left)
 
 
 def base_of(facts: SourceFacts, zxid: int) -> int | None:
-    """The last zxid up to there of which there is a checkpoint or snapshot from which the log leads on; None where the
-    tree of then is not to be seen."""
+    """Return the zxid of the latest checkpoint or snapshot from which the log leads to `zxid`.
+
+    Return None if the tree at `zxid` is not available.
+    """
     reach = next((reach for reach in facts.reach if reach.first_zxid <= zxid <= reach.last_zxid), None)
     if reach is None:
         return None
@@ -149,12 +152,12 @@ def base_of(facts: SourceFacts, zxid: int) -> int | None:
 
 
 def _is_counted_silently(path: bytes) -> bool:
-    """Whether servers change its data without a word in its Stat, as they count for a quota."""
+    """Return whether this is a quota's stats znode, whose data the server changes without updating its Stat."""
     return path.endswith(STATS_NAME) and path.startswith(QUOTA_ROOT)
 
 
 class _Births(NamedTuple):
-    """The czxids of the children that a znode had as of `zxid`, in order. `czxid` is the znode's own."""
+    """The sorted czxids of the children that a znode had at `zxid`. `czxid` is the znode's own."""
 
     czxid: int
     zxid: int
@@ -162,17 +165,16 @@ class _Births(NamedTuple):
 
 
 class GrownZnodes:
-    """Keeps when the children of some znodes came, so that only the first question about them takes long."""
+    """Caches the czxids of some znodes' children, so that only the first query about each parent is slow."""
 
     def __init__(self, looked_at_max: int) -> None:
-        """One question reads at most `looked_at_max` children, and leaves out the znodes that would need more."""
+        """A query reads at most `looked_at_max` children, and skips the znodes that would need more."""
         self._looked_at_max = looked_at_max
         self._births: dict[bytes, _Births] = {}
         self._size = 0
 
     def records(self, paths: Collection[bytes], zxid: int, now: TreeAt, base: TreeAt) -> dict[bytes, bytes]:
-        """The records, as of `zxid`, of those znodes to which nothing has happened since `base`, an earlier tree, but
-        that children came."""
+        """Return the records at `zxid` of those znodes that have only gained children since the earlier tree `base`."""
         now.expect(paths)
         found = {path: record for path in paths if (record := now.get(path)) is not None}
         base.expect(found)
@@ -202,13 +204,13 @@ class GrownZnodes:
     def _births_of(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:
         known = self._births.get(path)
         if known is not None and known.czxid == stat.czxid and known.zxid >= zxid:
-            return known.czxids  # children that came later do not matter, and none has gone
+            return known.czxids  # Children created later do not matter, and none was deleted.
         if stat.num_children > left:
             return None
         as_of = now.zxid
         czxids = array("q", sorted(records_.czxid_of(record) for _, record in now.children(path)))
         if bisect_right(czxids, stat.pzxid) != stat.num_children:
-            return None  # a running server has deleted some meanwhile
+            return None  # The running server has deleted some in the meantime.
         self._size += len(czxids) - (0 if known is None else len(known.czxids))
         self._births[path] = _Births(stat.czxid, as_of, czxids)
         while self._size > _BIRTHS_MAX and len(self._births) > 1:
@@ -217,7 +219,7 @@ class GrownZnodes:
 
 
 def _start(stat: Stat, base: TreeAt, path: bytes) -> Stat:
-    """The Stat with which it began: as of `base`, or when it was made."""
+    """Return the znode's Stat in `base`, or its initial Stat if it was created later."""
     before = base.get(path) if stat.czxid <= base.zxid else None
     if before is not None:
         return records_.stat_of(before)
@@ -225,14 +227,14 @@ def _start(stat: Stat, base: TreeAt, path: bytes) -> Stat:
 
 
 class Trail:
-    """What happened to some znodes since `base`, a tree that can be read whole.
+    """Records the changes of selected znodes since `base`, a complete tree.
 
     Attributes:
-        kept_bytes: roughly what is kept.
+        kept_bytes: an estimate of the memory in use.
     """
 
     def __init__(self, base: Callable[[], TreeAt], segments: Callable[[int, int], Iterable[Segment]]) -> None:
-        """`segments` gives those after a zxid and up to another one, and raises StorageError where one is missing."""
+        """`segments` yields the segments between two zxids, and raises StorageError if one is missing."""
         self.base = base
         self._segments = segments
         self._opened: set[bytes] = set()
@@ -242,9 +244,9 @@ class Trail:
         self.kept_bytes = 0
 
     def follow(self, paths: Collection[bytes], zxid: int, *, opened: Collection[bytes] = ()) -> None:
-        """Read what happened to these znodes up to `zxid` at least, with the children's names of those `opened`.
+        """Trace these znodes at least up to `zxid`, and also the children's names of the `opened` ones.
 
-        Raises StorageError, and LookupError where the log does not fit the tree.
+        Raises StorageError, or LookupError if the log does not match the tree.
         """
         if not (paths or opened):
             return
@@ -262,11 +264,11 @@ class Trail:
             raise
 
     def record(self, path: bytes, zxid: int) -> bytes | None:
-        """The record of a znode that is followed."""
+        """Return the record of a traced znode at `zxid`."""
         return self._life(path, zxid).record(zxid)
 
     def names(self, path: bytes, zxid: int) -> list[bytes]:
-        """The names of the children of an opened znode, sorted."""
+        """Return the sorted names of an opened znode's children at `zxid`."""
         life = self._life(path, zxid)
         before = self.base().names(path) if life is self._lives[path][0] else []
         moved = life.moved(zxid)
@@ -301,7 +303,7 @@ class Trail:
             for at, fields in enumerate(segments_.fields(segment), segment.first_zxid):
                 path = fields[4]
                 if type(path) is bytes and path not in living and path[: path.rfind(b"/")] not in living:
-                    continue  # a quick way out, because most txns are about other znodes
+                    continue  # Skip early, because most txns concern other znodes.
                 if read_to < at <= zxid:
                     self._note(at, fields)
         self._read_to = zxid
@@ -336,17 +338,17 @@ class Trail:
 
 
 class Life:
-    """A znode from one moment on: from its creation, or from where the trail begins.
+    """The changes of one znode from its creation, or from the tracer's base, until it is deleted.
 
     Attributes:
-        begin_zxid: the zxid of that moment.
-        names: the children that came or went, in order; None where they are not wanted.
+        begin_zxid: the zxid at which it starts.
+        names: the children that were created or deleted, in order, or None if names are not needed.
     """
 
     __slots__ = ("_acls", "_counts", "_moves", "_sets", "_start", "begin_zxid", "names", "path")
 
     def __init__(self, path: bytes, begin_zxid: int, start: bytes | CreateTxn | None, *, has_names: bool) -> None:
-        """`start` is its record then, or what made it; None where there was no such znode."""
+        """`start` is the initial record or the txn that created the znode, or None if the znode did not exist."""
         self.path = path
         self.begin_zxid = begin_zxid
         self.names: list[bytes] | None = [] if has_names else None
@@ -357,22 +359,22 @@ class Life:
         self._counts = array("q", (0,))
 
     def note_set(self, zxid: int, txn: Change) -> None:
-        """Note a setData."""
+        """Record a setData."""
         self._sets.append((zxid, txn))
 
     def note_acl(self, zxid: int, txn: Change) -> None:
-        """Note a setACL."""
+        """Record a setACL."""
         self._acls.append((zxid, txn))
 
     def note_move(self, zxid: int, child: bytes, difference: int) -> None:
-        """Note that a child came (1) or went (-1)."""
+        """Record that a child was created (1) or deleted (-1)."""
         self._moves.append(zxid)
         self._counts.append(self._counts[-1] + difference)
         if self.names is not None:
             self.names.append(paths_.name_of(child))
 
     def record(self, zxid: int) -> bytes | None:
-        """Its record as of a zxid in this life; None where it was not there."""
+        """Return the record at a zxid within this incarnation, or None if the znode did not exist."""
         start = self._begun()
         if start is None:
             return None
@@ -397,7 +399,7 @@ class Life:
         )
 
     def moved(self, zxid: int) -> dict[bytes, bool]:
-        """The names of all children that came or went up to a zxid, and whether they were there then."""
+        """Map the name of each child created or deleted up to `zxid` to whether it existed at `zxid`."""
         count = bisect_right(self._moves, zxid)
         return {
             name: self._counts[number + 1] > self._counts[number]

@@ -1,4 +1,4 @@
-"""A tree as of one moment: what it can be asked, wherever it is read, and which zxid a moment is."""
+"""The interface of a tree at one point in time, and the conversion of a point in time to a zxid."""
 
 from __future__ import annotations
 
@@ -11,47 +11,47 @@ from zkstore.inspection.source import Source
 from zkstore.storage.lmdb_file.page_file import Rows
 
 RecordOf = Callable[[bytes], bytes | None]
-"""Gives the record at a path, or None where there is no znode."""
+"""Returns the record at a path, or None if there is no such znode."""
 
 
 class TreeAt(Protocol):
-    """A tree as of one moment."""
+    """A read-only tree at one point in time."""
 
     @property
     def zxid(self) -> int:
-        """The zxid of the last txn in it."""
+        """The zxid of the last txn that it includes."""
 
     @property
     def is_now(self) -> bool:
-        """Whether it is today's tree, for which today's ACLs alone decide."""
+        """Whether this is the current tree, to which only the current ACLs apply."""
 
     def expect(self, paths: Iterable[bytes]) -> None:
-        """Announce the znodes that you ask for next; some trees find many in one go."""
+        """Announce the znodes that will be requested next, so that the tree can fetch them in one batch."""
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record, or None."""
+        """Return a znode's record, or None."""
 
     def names(self, path: bytes) -> list[bytes]:
-        """The names of a znode's children, sorted."""
+        """Return the sorted names of a znode's children."""
 
     def children(self, path: bytes) -> Iterable[tuple[bytes, bytes]]:
-        """A znode's children as (name, record), in any order."""
+        """Return (name, record) for each child of a znode, in any order."""
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """A znode and all below it as (path, record), some at a time."""
+        """Yield (path, record) for a znode and its descendants, in batches."""
 
 
 def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
-    """The zxid that a text means (`inspection.moments`). Only a time needs the `source`. Raises StorageError.
+    """Resolve a point in time (`inspection.moments`) to a zxid, or raise StorageError. Only times need `source`.
 
-    Nothing after `end_zxid` counts: the log of an ensemble's member may hold more than is committed.
+    The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = moments.zxid_of(moment)
     return min(source().resolve(moment), end_zxid) if zxid is None else reached(zxid, end_zxid)
 
 
 def reached(zxid: int, end_zxid: int) -> int:
-    """`zxid`, if history has come that far. Raises StorageError."""
+    """Return `zxid`, or raise StorageError if it is beyond the end of history."""
     if not 0 <= zxid <= end_zxid:
         raise StorageError(f"there is no {zxid:#x} yet: history ends at {end_zxid:#x}")
     return zxid

@@ -1,7 +1,7 @@
-"""The tree as of any moment: today's from a running server's memory, and all others from files.
+"""The tree at any point in time: the current one from a running server's memory, and all others from files.
 
-Threads call this while the server goes on. So the tree in memory is read in steps that no other thread can interrupt,
-and only one thread at a time reads files (`reading_files`).
+Worker threads call this while the server keeps running. So the in-memory tree is read only in steps that are atomic
+under the GIL, and only one thread at a time reads files (`TreeHistory.file_lock`).
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _LOOKED_AT_IN_MEMORY_MAX: Final = 1_000_000
 
 
 class TreeInMemory:
-    """The tree that a server has in memory, which goes on while it is looked at."""
+    """A running server's in-memory tree, which keeps changing while it is read."""
 
     is_now = True
 
     def __init__(self, tree: Tree, known: dict[bytes, tuple[tuple[int, ...], list[bytes]]]) -> None:
-        """`known` keeps the last few long lists of names, each with what it was made of."""
+        """`known` caches the most recent long lists of names, each with the Stat fields for which it is valid."""
         self._tree = tree
         self._known = known
 
@@ -47,14 +47,14 @@ class TreeInMemory:
         return self._tree.zxid
 
     def expect(self, paths: Iterable[bytes]) -> None:
-        """Do nothing: in memory, a znode is found as quickly by itself."""
+        """Do nothing: batching does not speed up lookups in memory."""
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record."""
+        """Return a znode's record, or None."""
         return self._tree.records.get(path)
 
     def names(self, path: bytes) -> list[bytes]:
-        """The names of a znode's children, sorted; a long list is sorted once for as long as it is the same."""
+        """Return the sorted names of a znode's children. A long list is cached until the children change."""
         record = self._tree.records.get(path)
         if record is None:
             return []
@@ -73,7 +73,7 @@ class TreeInMemory:
         return names
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """A znode's children as (name, record), as they are when they come."""
+        """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
         start = 1 if path == ROOT else len(path) + 1
         records = self._tree.records
         for child in list(self._tree.children.get(path, ())):
@@ -81,7 +81,7 @@ class TreeInMemory:
                 yield child[start:], record
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """A znode and all below it that was there when this began, as it is when it comes."""
+        """Yield the subtree's znodes that existed at the start. Each record is read when its batch is yielded."""
         records = self._tree.records
         paths = list(records)
         prefix = below + b"/"
@@ -92,7 +92,7 @@ class TreeInMemory:
 
 
 class TreeInFiles:
-    """The tree as of one moment, out of checkpoints, snapshots and the log."""
+    """The tree at one zxid, rebuilt from checkpoints, snapshots and the log."""
 
     def __init__(self, view: View, known: dict[tuple[int, bytes], list[bytes]], *, is_now: bool) -> None:
         self._view = view
@@ -102,15 +102,15 @@ class TreeInFiles:
         self._expected: dict[bytes, bytes | None] = {}
 
     def expect(self, paths: Iterable[bytes]) -> None:
-        """Read them in the order in which they lie."""
+        """Read these znodes in storage order, and cache them."""
         self._expected = self._view.get_many(sorted(paths))
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record."""
+        """Return a znode's record, or None."""
         return self._expected[path] if path in self._expected else self._view.get(path)
 
     def names(self, path: bytes) -> list[bytes]:
-        """The names of a znode's children, sorted."""
+        """Return the sorted names of a znode's children."""
         key = self.zxid, path
         if key not in self._known:
             self._known[key] = [name for name, _ in self._view.children(path)]
@@ -119,33 +119,33 @@ class TreeInFiles:
         return self._known[key]
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """A znode's children as (name, record), in order."""
+        """Yield (name, record) for each child of a znode, in order."""
         return self._view.children(path)
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """A znode and all below it, in the order of paths."""
+        """Yield a znode and its descendants in path order."""
         return self._view.slices(below)
 
 
 class Trees:
-    """All trees of a data directory, snapshot or backup.
+    """Gives access to every tree that a data directory, snapshot or backup contains.
 
     Attributes:
-        reading_files: hold it while you read anything but the tree in memory.
+        file_lock: must be held to read anything except the in-memory tree.
         is_live: whether a running server owns `place`.
-        times_ms: when some txns were proposed, by zxid; kept by `page.history.reach`.
+        times_ms: a cache of txns' timestamps by zxid, maintained by `page.history.reach`.
     """
 
     def __init__(
         self, place: Path, log_directory: Path | None, today: Callable[[], Tree] | None, guard: Guard | None = None
     ) -> None:
-        """`today` gives the tree that a running server has in memory; None where there is none."""
+        """`today` returns the running server's in-memory tree, and is None if there is no server."""
         self.reading_files = threading.Lock()
         self.is_live = today is not None
         self.times_ms: dict[int, int] = {}
         self.place = place
         self._today = today
-        self._files = Files(place, log_directory, guard, stays_open=True)  # a long question outlasts its source
+        self._files = Files(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
         self._is_old = False
         self._forgotten: list[ForgottenNote] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
@@ -161,26 +161,26 @@ class Trees:
         return self._files.newest(0).facts.end.zxid if self._today is None else self._today().zxid
 
     def now(self) -> TreeAt:
-        """The newest tree."""
+        """Return the newest tree."""
         if self._today is not None:
             return TreeInMemory(self._today(), self._names_now)
         return TreeInFiles(self._files.view(self.end_zxid), self._names_then, is_now=True)
 
     def at(self, moment: str) -> TreeAt:
-        """The tree as of a moment (`resolve`), or the newest one for "". Raises StorageError."""
+        """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
         if not moment:
             return self.now()
         return self._whole(self.resolve(moment))
 
     def quick(self, moment: str) -> TreeAt:
-        """As `at`, and much quicker if you look at only a few znodes. Raises StorageError."""
+        """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
         if not moment:
             return self.now()
         zxid = self.resolve(moment)
         if zxid not in self._quick_trees:
             base_zxid = base_of(self.source().facts, zxid)
             if base_zxid is None:
-                return self._whole(zxid)  # which says what can be seen
+                return self._whole(zxid)  # Its error says which zxids are available.
             trail = self._trail(base_zxid)
             self._quick_trees[zxid] = QuickTree(zxid, self.now, lambda: self._whole(zxid), self._growth, trail)
             while len(self._quick_trees) > _QUICK_TREES_MAX:
@@ -198,49 +198,52 @@ class Trees:
         return TreeInFiles(self._files.view(zxid), self._names_then, is_now=False)
 
     def today(self, path: bytes) -> bytes | None:
-        """A znode's record as it is now, which decides who may see its past."""
+        """Return a znode's current record, which decides who may see its history."""
         return self.now().get(path)
 
     def source(self) -> Source:
-        """All there is in files, up to `end_zxid` at least."""
+        """Return a source that reaches at least `end_zxid`."""
         return self._files.newest(0 if self._today is None else self.end_zxid)
 
     def resolve(self, moment: str) -> int:
-        """The zxid of a moment: a zxid, `@` and the ms since 1970, or whatever `inspect` takes. Raises StorageError."""
+        """Convert a point in time to a zxid, or raise StorageError.
+
+        `moment` is a zxid, `@` followed by milliseconds since 1970, or anything else that `zkstore inspect` accepts.
+        """
         if moment in self._resolved:
             return self._resolved[moment]
         end = self.end_zxid
         if _TIME_MS.fullmatch(moment):
-            if not end:  # nothing was written yet, so there is no log that tells times
+            if not end:  # Nothing has been written yet, so there are no timestamps.
                 return end
             found = self.source().zxid_at(int(moment[1:]))
             if found is None:
                 found = self.first_zxid
-            elif found < end:  # no txn that is still to come belongs before it
+            elif found < end:  # Future txns cannot change this result.
                 self._keep(moment, found)
             return min(found, end)
         return zxid_of(moment, end, self.source)
 
     def _keep(self, moment: str, zxid: int) -> None:
-        """Each view of a moment asks several questions, and to find a time in the log is most of the work."""
+        """Cache a result. The web UI sends several queries per point in time, and searching the log dominates them."""
         self._resolved[moment] = zxid
         while len(self._resolved) > _QUICK_TREES_MAX:
             del self._resolved[next(iter(self._resolved))]
 
     @property
     def first_zxid(self) -> int:
-        """The oldest zxid since which every tree can be seen."""
+        """The oldest zxid from which on every tree is available."""
         reach = self.source().facts.reach
         return reach[-1].first_zxid if reach else self.end_zxid
 
     def look_anew(self) -> None:
-        """Have `renew` drop what was read so far, because something was forgotten."""
+        """Make the next `refresh` drop all cached data, because `forget` has erased values."""
         self._is_old = True
 
     def renew(self) -> None:
-        """Drop what is out of date. Call it before you read files."""
+        """Drop cached data that is out of date. Call this before reading files."""
         self._files.tidy()
-        if not self.is_live:  # no server calls `look_anew` after `zkstore forget`
+        if not self.is_live:  # There is no server to call `invalidate` after `zkstore forget`.
             forgotten = self.source().facts.forgotten
             self._is_old, self._forgotten = forgotten != self._forgotten, forgotten
         if self._is_old:
@@ -248,7 +251,7 @@ class Trees:
             self.close()
 
     def close(self) -> None:
-        """Let go of all files."""
+        """Close all files, and drop what was cached from them."""
         self._files.close()
         self._names_then.clear()
         self._quick_trees.clear()

@@ -1,8 +1,8 @@
-"""What would undo a change: one txn, or all that happened to a subtree since a moment.
+"""Plans the writes that undo one txn, or all changes to a subtree since a point in time.
 
-This module finds the znodes that differ, and `client.restoring` makes writes of them. `of_txn` and `since` serve the
-command, which has only files and compares with the server later. `LiveUndo` serves the page, which has today's tree and
-a caller whose rights count.
+This module finds the znodes that differ, and `client.restoring` turns them into writes. The command line uses `of_txn`
+and `since`: it has only files, and compares with the server later. The web UI uses `LiveUndo`: it has the current tree,
+and must check the caller's rights.
 """
 
 from __future__ import annotations
@@ -30,32 +30,35 @@ _WITH_LOG: Final = "Name a data directory, or a backup taken with --history"
 
 
 class Undo(NamedTuple):
-    """The writes that make some znodes what they were as of `back_to_zxid`."""
+    """The writes that restore some znodes to their state at `back_to_zxid`."""
 
     plan: planner.Plan
     back_to_zxid: int
 
 
 def of_txn(source: Source, zxid: int) -> Undo:
-    """Undo one txn, starting from the tree that it left. Raises StorageError."""
+    """Plan to undo one txn, starting from the tree right after it. Raises StorageError."""
     paths = _paths_of_txn(source, zxid)
     return Undo(planner.plan(_changes(source.view(zxid), source.view(zxid - 1), paths)), zxid - 1)
 
 
 def since(source: Source, top: bytes, zxid: int) -> Undo:
-    """Undo all that happened to a subtree after `zxid`. It compares trees, so it needs no log. Raises StorageError."""
+    """Plan to undo all changes to a subtree after `zxid`. Raises StorageError.
+
+    This compares two trees, so it needs no log.
+    """
     now, then = source.view(), source.view(zxid)
     _demand_known(top, now, then, zxid)
-    # Stats count, too: they hold the counters of sequential names, and show the parents of what came and went.
+    # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
     differences = diff.differences(now.slices(top), then.slices(top), has_stats=True, has_ephemerals=True)
     changes = (RecordChange(each.path, each.before, each.after) for each in differences)
     return Undo(planner.plan(filter(_is_undone, changes)), zxid)
 
 
 class LiveUndo(NamedTuple):
-    """Undoes starting from today's tree, for a caller that has named the znode `top`.
+    """Plans undos against the current tree, for a caller that has named the znode `top`.
 
-    Each method raises StorageError, and NoNodeError or NoAuthError unless the caller may see every change.
+    Each method may raise StorageError. It raises NoNodeError or NoAuthError unless the caller may see every change.
     """
 
     trees: Trees
@@ -63,13 +66,13 @@ class LiveUndo(NamedTuple):
     top: bytes
 
     def of_txn(self, moment: str) -> Undo:
-        """Undo one txn."""
+        """Plan to undo one txn."""
         zxid = self.trees.resolve(moment)
         paths = _paths_of_txn(self.trees.source(), zxid)
         return self._undo(self.trees.at(zxids.text(zxid - 1)), paths)
 
     def since(self, moment: str) -> Undo:
-        """Undo all that happened at and below `top`. It reads the log, which is quicker in a large tree."""
+        """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
         trees = self.trees
         now, then = trees.now(), trees.at(moment)
         if not self.asker.is_super:
@@ -81,13 +84,13 @@ class LiveUndo(NamedTuple):
         return self._undo(then, paths, {parent_of(path) for path in paths if path != self.top} - paths)
 
     def of_deletion(self, moment: str) -> Undo:
-        """Bring back `top` with all that was below it."""
+        """Plan to restore `top` and all its former descendants."""
         then = self.trees.at(moment)
         self.asker.record(then, self.top, self.trees.today)
         return self._undo(then, [path for rows in then.slices(self.top) for path, _ in rows])
 
     def _undo(self, then: TreeAt, paths: Iterable[bytes], parents: Iterable[bytes] = ()) -> Undo:
-        """`parents` stay as they are, but their ACLs may be opened for the writes below them."""
+        """Plan to restore `paths`. `parents` stay unchanged, but the plan may open their ACLs to write below them."""
         now = self.trees.now()
         changes = {
             path: RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None
@@ -101,7 +104,7 @@ class LiveUndo(NamedTuple):
         return Undo(plan, then.zxid)
 
     def _demand_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
-        """A plan shows names, values, and each ACL that it sets."""
+        """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
         asker = self.asker
         open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
         for path, today, old in changes:
@@ -116,7 +119,7 @@ class LiveUndo(NamedTuple):
 
 
 def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
-    """The znodes that a txn changed, in order. Raises StorageError where it is unknown or cannot be undone."""
+    """Return the sorted paths that a txn changed. Raise StorageError if it is unknown or cannot be undone."""
     txn = next((txn for at, txn in source.txns(zxid - 1, zxid) if at == zxid), None)
     if txn is None:
         if source.facts.first_time_ms is None:
@@ -146,13 +149,13 @@ def _changes(now: TreeAt | View, then: TreeAt | View, paths: Iterable[bytes]) ->
 
 
 def _is_undone(change: RecordChange) -> bool:
-    """Whether the znode differs, and is not one that the server maintains."""
+    """Return whether the znode differs and is not maintained by the server."""
     is_there_still = change.now is not None and change.then is not None
     return change.now != change.then and not quota_paths.is_beyond_undo(change.path, is_there_still=is_there_still)
 
 
 def _with_missing_parents(now: TreeAt, then: TreeAt, paths: Iterable[bytes]) -> set[bytes]:
-    """The paths, and all that has to come back above those that do."""
+    """Return the paths, plus the missing ancestors of those that are to be restored."""
     wanted = set(paths)
     for path in list(wanted):
         if then.get(path) is not None:
@@ -162,5 +165,5 @@ def _with_missing_parents(now: TreeAt, then: TreeAt, paths: Iterable[bytes]) -> 
 
 
 def _order_of_creation(change: RecordChange) -> tuple[int, bytes]:
-    """Sorted by this, children get the order that they had, and come after their parents."""
+    """A sort key that keeps children in their original order, and puts them after their parents."""
     return (0 if change.then is None else czxid_of(change.then)), change.path

@@ -1,7 +1,7 @@
-"""What happened, txn by txn: forwards as the events that a recursive watch would have got, or backwards as a list.
+"""Scans of the log: forwards, as the events that a recursive watch would have received, or backwards, as txns.
 
-`HistoryAsker.hears` decides what a caller learns. It needs the ACLs as of each txn, and to look at the tree of each
-zxid would take far too long. So `Hearing` and `HearingBack` follow the ACLs while they pass the txns.
+`HistoryAccess.may_see_event` decides what a caller may learn. It needs the ACLs at each txn, and building the tree for
+every zxid would be far too slow. So the two event filters track the ACLs during the scan.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from zkstore.past.trees import Trees
 
 Event: TypeAlias = tuple[int, int, int, bytes]
-"""zxid, time in ms, event type, path."""
+"""(zxid, time in ms, event type, path)"""
 
 EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
     CreateTxn: EventType.NODE_CREATED,
@@ -57,24 +57,24 @@ _SEGMENTS_FOR_ORIGINS: Final = 5_000
 
 
 def touched(txn: Txn, top: bytes) -> list[tuple[Txn, bytes]]:
-    """Each znode at or below `top` that a txn touches, in order, as (the part of the txn, path)."""
+    """Return (part of the txn, path) for each znode at or below `top` that the txn changes, in order."""
     return [(part, path) for part in parts_of(txn) for path in paths_of(part) if is_at_or_below(path, top)]
 
 
 def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) -> set[bytes]:
-    """The znodes at or below `top` that were touched between two zxids."""
+    """Return the paths at or below `top` that changed between two zxids."""
     return {path for _, txn in source.txns(after_zxid, end_zxid) for path in paths_of(txn) if is_at_or_below(path, top)}
 
 
 def heard(
     zxid: int, changes: list[tuple[Txn, bytes]], hearing: Hearing | HearingBack | None
 ) -> list[tuple[Txn, bytes]]:
-    """Those of a txn's changes (`touched`) that a caller learns of. Super needs no `hearing`."""
+    """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
     if hearing is None or not changes:
         return changes
     if len(changes) == 1:
         return changes if hearing.hears(zxid, changes[0][1]) else []
-    # What comes before a creation in the same txn happened to an earlier znode of that name.
+    # Changes that precede a create in the same txn belong to an earlier znode with that path.
     created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, CreateTxn)}
     paths = {path for path in {path for _, path in changes} if hearing.hears(zxid, path)}
     return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
@@ -84,7 +84,7 @@ def heard(
 
 
 class Hearing:
-    """What a caller hears of, at and below `top`. `before` gives the records of the tree where the walk begins."""
+    """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
     def __init__(self, asker: HistoryAsker, top: bytes, today: RecordOf, before: RecordOf) -> None:
         self._asker = asker
@@ -94,13 +94,13 @@ class Hearing:
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
     def go_to(self, txn: Txn) -> None:
-        """Note the ACLs that the next txn sets."""
+        """Record the ACLs that the next txn sets."""
         for part in parts_of(txn):
             if isinstance(part, CreateTxn | SetAclTxn):
                 self._acls[part.path] = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
 
     def hears(self, zxid: int, path: bytes) -> bool:
-        """Whether the caller learns that the current txn touched a znode."""
+        """Return whether the caller may learn that the current txn changed a znode."""
         return self._asker.hears(zxid, path, self._top, self._today, self._acl_then)
 
     def _acl_then(self, path: bytes) -> tuple[Acl, ...]:
@@ -113,12 +113,16 @@ class Hearing:
 def events(
     segments: Iterable[Segment], after_zxid: int, end_zxid: int, top: bytes, hearing: Hearing | None, answer_bytes: int
 ) -> tuple[list[Event], int, int]:
-    """The events of whole txns after `after_zxid` at or below `top`, the zxid that they reach to, and `end_zxid`."""
+    """List the events at or below `top` after `after_zxid`, without splitting a txn.
+
+    Return the events, the zxid up to which they are complete, and `end_zxid`.
+    """
     listed: list[Event] = []
     size = looked_at = 0
     for segment in segments:
         looked_at += len(segment.data)
-        # Where an answer ends must not depend on this: it would reveal whether closed znodes hold the bytes of `top`.
+        # This shortcut must not affect where a response ends, or it would reveal whether hidden znodes contain the
+        # bytes of `top`.
         may_concern = top in segment.data or is_at_or_below(CONFIG, top)
         for zxid, txn in enumerate(segments_.txns(segment) if may_concern else (), segment.first_zxid):
             if not after_zxid < zxid <= end_zxid:
@@ -140,10 +144,10 @@ def events(
 
 
 class WalkBack:
-    """The txns before the zxid `before`, from the newest back, and `txns_max` at most.
+    """Iterates over at most `txns_max` txns before the zxid `before`, newest first.
 
     Attributes:
-        last: the zxid of the txn that came last.
+        last: the zxid of the txn that was yielded last.
     """
 
     def __init__(self, trees: Trees, before: str, txns_max: int) -> None:
@@ -167,11 +171,11 @@ class WalkBack:
 
     @property
     def is_all(self) -> bool:
-        """Whether there is nothing before `last`."""
+        """Whether the log has no txn before `last`."""
         return self.last <= self._source.facts.start.zxid + 1 or self.last > self._end
 
     def origins(self, session_ids: set[int]) -> OriginNotes:
-        """Where these sessions wrote from, by the notes in segments that were passed, and in some older ones."""
+        """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
         origins = OriginNotes(session_ids)
         passed = self._passed
         older = islice(self._source.segments_back(passed[-1].prev_zxid), _SEGMENTS_FOR_ORIGINS) if passed else ()
@@ -181,7 +185,7 @@ class WalkBack:
 
 
 class HearingBack:
-    """What a caller hears of, from the root down, in a walk whose first txn is the one at `end_zxid`."""
+    """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
 
     def __init__(self, asker: HistoryAsker, trees: Trees, end_zxid: int) -> None:
         self._asker = asker
@@ -191,14 +195,14 @@ class HearingBack:
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
     def go_before(self, txn: Txn) -> None:
-        """Leave the current txn behind, and forget the ACLs that it has set."""
+        """Step back over the current txn, and discard the ACLs that it set."""
         for part in parts_of(txn):
             if isinstance(part, SetAclTxn):
                 self._acls.pop(part.path, None)
                 self._passed.add(part.path)
 
     def hears(self, zxid: int, path: bytes) -> bool:
-        """Whether the caller learns that the current txn touched a znode."""
+        """Return whether the caller may learn that the current txn changed a znode."""
         return self._asker.hears(zxid, path, ROOT, self._trees.today, partial(self._acl_then, zxid))
 
     def _acl_then(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
@@ -206,7 +210,7 @@ class HearingBack:
             return None
         if path not in self._acls:
             then = None
-            with suppress(StorageError):  # the log may reach further back than the tree can be seen
+            with suppress(StorageError):  # The log may reach further back than the oldest available tree.
                 then = self._trees.quick(zxids.text(zxid)).get(path)
             self._acls[path] = _NOBODY if then is None else acl_of(then)
         return self._acls[path]

@@ -1,12 +1,12 @@
-"""The optional compiled passes. Each takes the plain part of a batch, and leaves the rest to Python.
+"""The optional C extension. Each function handles the common cases in a batch, and leaves the rest to Python.
 
-    sockets.c    receives from all ready clients, and sends to all
-    requests.c   answers gets; proposes or forwards sets and creates
+    sockets.c    receives from all ready clients, and sends to them
+    requests.c   replies to getData, and proposes or forwards setData and create
     segment.c    encodes a segment's txns
-    commit.c     applies sets and creates, answers them, and sums up the digest
+    commit.c     applies setData and create, replies to them, and updates the digest
 
-Python does the same where they are not built or are switched off, and is the truth: a pass leaves every slot, dict and
-output as Python would. If you change one side, change the other; `tests/quick/` compares them.
+If the extension is not built or is switched off, Python does the same work. The Python code is the reference: C must
+leave every slot, dict and output exactly as Python would. Change both together; `tests/quick/` compares them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class ExtensionState(StrEnum):
-    """Whether a server uses the extension, and why not. Metrics and `zkstore status --json` show these values."""
+    """Whether a server uses the extension, or why it does not. Metrics and `zkstore status --json` show the values."""
 
     USED = "used"
     SWITCHED_OFF = "switched_off"
@@ -31,7 +31,7 @@ class ExtensionState(StrEnum):
     BROKEN = "broken"
 
 
-_AGAIN: Final = (  # pip and uv would reuse the wheel that they have built before.
+_AGAIN: Final = (  # With their caches, pip and uv would reuse the wheel that they built before.
     "install zkstore again without the cache (pip install --force-reinstall --no-cache-dir; for uv, first"
     " uv cache clean zkstore)"
 )
@@ -44,26 +44,26 @@ MEANINGS: Final = {
     ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
     ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
 }
-"""Each continues the words "it runs"."""
+"""A description of each state, worded to follow "it runs"."""
 
 passes: Passes | None = None
-"""The extension, if it is built and fits the Python beside it."""
+"""The extension module, if it is built and matches this Python code."""
 
 error = ""
-"""What the loader or the extension said when it was refused."""
+"""The error message, if the extension could not be loaded or bound."""
 
 _why_absent = ExtensionState.NOT_BUILT
 
 
 def state(*, is_wanted: bool) -> ExtensionState:
-    """Of a server whose setting `compiled` is `is_wanted`."""
+    """Return the extension's state for a server whose `compiled` setting is `is_wanted`."""
     if not is_wanted:
         return ExtensionState.SWITCHED_OFF
     return _why_absent if passes is None else ExtensionState.USED
 
 
 def bind(**names: object) -> None:
-    """Show the passes classes and constants, before any server starts. If they do not fit, Python runs alone."""
+    """Pass classes and constants to the extension before any server starts. Disable it if they do not match."""
     try:
         if passes is not None:
             passes.bind(**names)

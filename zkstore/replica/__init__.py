@@ -1,15 +1,21 @@
-"""The replicated state machine and the clients' side of it; pure: facts go in, decisions come out.
+"""The replicated state machine and its client request path.
 
-Facts: bytes of a client or of another server, the time, "this segment is on disk". Decisions: the next segment to
-append, bytes for clients and servers, connections to end. Nothing here knows a socket, a clock, a disk or chance.
+This package is pure: it uses no socket, clock, disk or randomness. Its inputs are bytes from clients, messages from
+peers, the time, and notifications such as "this segment is on disk". Its outputs are segments to append, bytes to send,
+and connections to close.
 
-Each of these imports only those to its right:
+Read the modules in this order:
 
-    member > replica > leading/  learning  read_only > commit > clients/ > state > role > conversation > the rest
+    connection    one client's identities, queued requests and output
+    state         the state that all parts share
+    clients/      parses requests, and replies to them
+    outstanding   the tree as it will be once all proposals are applied
+    role          the interface of the roles: `leading/` turns requests into txns, `learning` forwards them
+    commit        applies txns, fires watches and replies
+    replica       ties these together
+    member        joins a replica to its consensus peer (`zab`)
 
-Read in this order: `conversation`, a client's identities and what waits for its answer; `state`, what all parts share;
-`clients/`, bytes to requests, requests to answers; `outstanding`, the tree as it will be; `leading/`, requests to txns
-and txns to segments, and `learning`, the same asked of the leader: these are a server's `role`; `commit`, txn to tree,
-watch events, answers; `replica`, what happens when; `member`, which puts a replica and its part in agreement (`zab`)
-together.
+Each module imports only those to its right:
+
+    member > replica > leading/  learning  read_only > commit > clients/ > state > role > connection > the rest
 """

@@ -1,7 +1,7 @@
-"""Commit: what happens once a quorum has a txn on disk. Apply it, send watch events, answer; in that order.
+"""Commits txns that a quorum has on disk: applies each one, sends its watch events, and then replies.
 
-A watch event is thereby in its connection's output before any answer that shows what it announces, and before the
-answer to the write that caused it: ZooKeeper's clients rely on both.
+Because of this order, a client receives a watch event before any reply that shows the change, including the reply to
+the write itself. ZooKeeper's clients rely on that.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _ENDED: Final = ConversationState.ENDED
 
 
 class Commits:
-    """Commits one replica's proposals, in the order of their zxids."""
+    """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
 
     __slots__ = ("_outstanding", "_replica", "_tree", "_watches")
 
@@ -61,10 +61,10 @@ class Commits:
         self._watches = replica.watches
 
     def commit_all(self, proposals: list[Proposal], first_zxid: int) -> None:
-        """All of a segment's proposals, while no sync waits for one of them.
+        """Commit all proposals of a segment. No sync may be waiting.
 
-        As `commit` does it; but sets and plain creates, which are most of what is written, are applied and answered
-        here in one piece. That saves up to fourteen calls a txn, and a quarter to a half of the time.
+        This is equivalent to calling `commit` for each. But setData and plain creates, which make up most writes, are
+        applied and replied to inline, which saves many function calls per txn.
         """
         tree, replica, outstanding = self._tree, self._replica, self._outstanding
         tree.late_counts.keep()
@@ -75,12 +75,12 @@ class Commits:
         watches, set_data, pack = self._watches, apply.set_data, REPLY.pack
         watched, children_watched, watched_below = watches.watched, watches.children_watched, watches.watched_below
         now_ms = replica.now_ms
-        siblings: Siblings | None = None  # created last, and not counted by their parent yet
-        count = latency_ms = 0  # answers that took equally long, and are not counted yet
+        siblings: Siblings | None = None  # The latest creates, which their parent's Stat does not include yet.
+        count = latency_ms = 0  # A run of replies with equal latency, not yet added to the stats.
         started_ms = now_ms
-        last: Conversation | None = None  # the client that got the newest of these
+        last: Conversation | None = None  # The connection that got the latest reply of the run.
         for zxid, proposal in enumerate(proposals, first_zxid):
-            txn: Any = proposal.txn  # what it is, its kind tells
+            txn: Any = proposal.txn  # Its type depends on `kind`.
             kind = txn[0]
             tree.zxid = zxid
             if kind == SET_DATA:
@@ -94,7 +94,7 @@ class Commits:
                     outstanding.retire(path, zxid)
                 if path in watched or watched_below:
                     self._tell_changed(path, zxid)
-            elif kind == CREATE and txn[6] is None and not txn[7]:  # with the open ACL, and no owner
+            elif kind == CREATE and txn[6] is None and not txn[7]:  # It has the open ACL and no owner.
                 path = txn[4]
                 parent = path.rpartition(b"/")[0] or ROOT
                 if siblings is None or parent != siblings.parent:
@@ -120,7 +120,7 @@ class Commits:
                 continue
             asker = proposal.conversation
             if type(asker) is not Conversation or asker.state is _ENDED:
-                continue  # No client waits, or a learner answers its client itself.
+                continue  # No client of this server is waiting. A learner replies to its own clients.
             waiting = asker.waiting
             first = waiting.popleft()
             assert first is proposal, f"{asker!r} expected an answer to {first}, not to {proposal}"
@@ -153,7 +153,7 @@ class Commits:
             replica.figures.note_updates(count, latency_ms)
 
     def _finish(self, siblings: Siblings | None) -> Siblings | None:
-        """Their parent counts them, and its prospect is not needed if nothing later touches it. None are left."""
+        """Update the siblings' parent, and retire its change record unless a later txn needs it. Return None."""
         if siblings is None:
             return None
         siblings.finish()
@@ -161,7 +161,7 @@ class Commits:
         return None
 
     def commit(self, proposal: Proposal, zxid: int) -> None:
-        """One proposal; `zxid` follows the one committed before."""
+        """Commit one proposal. `zxid` must follow the zxid that was committed last."""
         txn = proposal.txn
         self._tree.zxid = zxid
         if txn[0] == SET_DATA:
@@ -191,7 +191,7 @@ class Commits:
         self._answer(proposal, zxid, 0, body)
 
     def _answer(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
-        """Tell a client of this server; a learner answers its own."""
+        """Reply if the client is connected to this server. A learner replies to its own clients."""
         if isinstance(proposal.conversation, Conversation):
             answer_proposal(self._replica, proposal.conversation, proposal, zxid, code, body)
 
@@ -208,7 +208,7 @@ class Commits:
     # --- changes and their events ---------------------------------------------------------------
 
     def _change(self, txn: Change, zxid: int) -> bytes:
-        """One change and its watch events; the znode's new Stat as it goes on the wire, b"" for a delete."""
+        """Apply one change and fire its watches. Return the znode's new encoded Stat, or b"" for a delete."""
         if isinstance(txn, SetDataTxn):
             return self._set_data(txn, zxid)
         if isinstance(txn, CreateTxn):
@@ -276,7 +276,7 @@ class Commits:
             withhold(self._replica, EventType.NODE_CHILDREN_CHANGED, parent, acl)
 
     def _tell(self, events: list[Notification[Conversation]], acl: tuple[Acl, ...], path: bytes, zxid: int) -> None:
-        """Deliver events to the watchers that may read the znode: as it is, or as it was if it is gone."""
+        """Send events to the watchers that may read the znode. For a deleted znode, `acl` is its last ACL."""
         for event_type, where, watchers in events:
             if event_type == EventType.NODE_CHILDREN_CHANGED and where != path:
                 acl = self._tree.acl(where)
@@ -287,7 +287,7 @@ class Commits:
                     watcher.tell(event)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:
-        """New members, and the answer: what getData gives of them."""
+        """Apply a membership change. Return the response, which equals that of getData on /zookeeper/config."""
         record = apply.reconfig(self._tree, zxid, txn)
         self._outstanding.retire(CONFIG, zxid)
         self._replica.role.config_applied()
@@ -295,8 +295,7 @@ class Commits:
         return record[: image_end(record)]
 
     def _multi(self, operations: tuple[int, ...], txn: MultiTxn, zxid: int) -> bytes:
-        """All changes, and the answer to those `operations`, if they are known: only the client that asked waits for
-        one."""
+        """Apply a multi and return its response. `operations` is empty unless a client waits for that response."""
         changed = [(change, self._change(change, zxid)) for change in txn.changes]
         if not operations:
             return TERMINATOR

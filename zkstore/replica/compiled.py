@@ -1,4 +1,4 @@
-"""What the compiled passes (`quick`) are told of a replica: its classes, and the limits that Python goes by."""
+"""Passes the replica's classes and limits to the C extension (`quick`)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from zkstore.wire.messages import FORWARD, Forward
 
 
 def bind(replica_class: type[ReplicaState]) -> None:
-    """If a class lacks a slot that the passes use, Python runs alone."""
+    """Bind the classes and constants. If a class lacks a slot that the extension uses, the extension is disabled."""
     classes = Conversation, Deferred, Figures, Forward, Origins, Outstanding, Proposal, Remote, ReplicaSettings, Tree
     more = Watches, late_counts.LateCounts, leader.Leading, learning.Learning, sessions.SessionTracker
     quick.bind(

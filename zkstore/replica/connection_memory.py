@@ -1,13 +1,13 @@
-"""The memory that all connections hold together, and who has to yield when that is too much.
+"""Accounts for the memory of all client connections, and enforces a limit on the total.
 
-A connection holds half-received requests, requests that wait, unsent answers and events, identities, watches and
-mirrors. `_weigh` adds these up. Nothing is booked when memory is freed, so no count can drift: a connection is weighed
-anew whenever it has grown by an eighth, and all are before anybody suffers.
+A connection holds partly received requests, queued requests, unsent replies and events, identities, watches and
+mirrors. `_measure` adds these up. Freed memory is never subtracted, so the counts cannot drift. Instead, a connection
+is measured again whenever it has grown by an eighth, and all are measured again before any is penalized.
 
-    near the limit    the connections that hold the most are refused further watches, mirrors and long answers
-    at the limit      the connection that holds the most is closed; its session lives on
+    near the limit    the largest connections are refused further watches, mirrors and long replies
+    at the limit      the largest connection is closed, but its session survives
 
-So a client that holds little is always served. The tree is not counted here; see `leading.reserve`.
+So a client that holds little memory is always served. The tree is not counted here; see `leading.reserve`.
 """
 
 from __future__ import annotations
@@ -20,18 +20,19 @@ from zkstore.model.watches import Watches
 from zkstore.replica.conversation import Conversation
 from zkstore.replica.mirrors import Mirrors
 
-_UNCOUNTED_BYTES: Final = 4 << 10  # A connection that stays below this is never weighed.
+_UNCOUNTED_BYTES: Final = 4 << 10  # A connection may grow by this much without being measured.
 _LITTLE_BYTES: Final = 16 << 10
 _SLACK_PARTS: Final = 8
-_FRAME_BYTES: Final = 48  # what Python needs beside a frame's bytes
+_FRAME_BYTES: Final = 48  # Python's overhead for each queued frame.
 _IDENTITY_BYTES: Final = 128
 _LONG_BYTES: Final = 64 << 10
 _FEW_FRAMES: Final = 64
-_WEIGHED_PER_MS: Final = 20  # Weighing one takes some microseconds, so this costs a twentieth of the time at most.
+# Limits how often all connections are measured, so that this takes at most about 5% of the time.
+_WEIGHED_PER_MS: Final = 20
 
 
 class Weighed(Protocol):
-    """What this module needs of a `ReplicaState`."""
+    """The part of `ReplicaState` that this module needs."""
 
     now_ms: int
     frame_bytes_max: int
@@ -39,16 +40,16 @@ class Weighed(Protocol):
     mirrors: Mirrors
 
     def notice(self, text: str) -> None:
-        """A message for the operator."""
+        """Queue a message for the server's log."""
 
 
 class ConnectionMemory:
-    """The connections of one server, from when they are accepted until their sockets are closed.
+    """Tracks the memory of one server's connections, from accept until the socket is closed.
 
     Attributes:
-        bytes_max: what they may hold together; None until the server has called `limit`.
-        lent_bytes: what HTTP requests have borrowed, which no closed connection would bring back.
-        counted_bytes: what they hold at most; some of it may have been freed since.
+        bytes_max: the limit for all connections together, or None until the server has called `set_limit`.
+        lent_bytes: the memory reserved by HTTP requests, which closing a connection cannot free.
+        counted_bytes: an upper bound on what connections hold, because some of it may have been freed.
     """
 
     __slots__ = (
@@ -65,7 +66,7 @@ class ConnectionMemory:
         self._recount_due_ms = self._notice_due_ms = 0
 
     def limit(self, server_bytes_max: int, room_bytes: int) -> None:
-        """Set the limit from the server's. `room_bytes` are left until the tree may not grow; below 0 past that."""
+        """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
         least = least_bytes(server_bytes_max)
         most = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
         room_bytes -= self.lent_bytes
@@ -75,29 +76,30 @@ class ConnectionMemory:
             self._recount()
         self.bytes_max = max(least, min(most, self.counted_bytes + max(0, room_bytes + least)))
         self._margin_bytes = least // _SLACK_PARTS
-        # Watches and mirrors stay, so they stop early: they must leave room for answers, and not stop the tree.
+        # Watches and mirrors are long-lived, so their limit is lower. They must leave room for replies and for the
+        # tree.
         self._lasting_bytes_max = max(self.bytes_max // 2, self.bytes_max - least - 2 * self._margin_bytes)
 
     def refusal(self, fixed_bytes: int) -> str | None:
-        """Why no further connection fits, that needs so much while it is idle; None if it does."""
+        """Return why a new connection that needs `fixed_bytes` while idle does not fit, or None if it does."""
         if self.bytes_max is None or self._fixed_bytes + fixed_bytes <= self._lasting_bytes_max:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
     def enter(self, conversation: Conversation) -> None:
-        """Count a new connection."""
+        """Start tracking a new connection."""
         self._counted[conversation] = 0
         self._fixed_bytes += conversation.fixed_bytes
         self.count(conversation)
 
     def forget(self, conversation: Conversation) -> None:
-        """Stop counting a connection whose socket is closed."""
+        """Stop tracking a connection whose socket is closed."""
         if conversation in self._counted:
             self.counted_bytes -= self._counted.pop(conversation)
             self._fixed_bytes -= conversation.fixed_bytes
 
     def lend(self, size: int) -> bool:
-        """Whether an HTTP request may take so much more, until `take_back`."""
+        """Reserve memory for an HTTP request until `release_for_http`. Return False if there is not enough."""
         if self.bytes_max is not None:
             if self.counted_bytes + self.lent_bytes + size > self.bytes_max and self._is_recount_due():
                 self._recount()
@@ -107,16 +109,16 @@ class ConnectionMemory:
         return True
 
     def take_back(self, size: int) -> None:
-        """So much of what was lent is free again."""
+        """Release memory that was reserved for an HTTP request."""
         self.lent_bytes -= size
 
     @property
     def unsent_bytes_max(self) -> int:
-        """A client with more unsent answers than this does not read them, however much memory there is."""
+        """The hard limit on a connection's unsent output. Above it, the client is assumed not to be reading."""
         return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
 
     def count(self, conversation: Conversation) -> None:
-        """Weigh a connection that has grown. That may end any connection, also this one."""
+        """Measure a connection that has grown. This may close any connection, including this one."""
         if self.bytes_max is None:
             conversation.unsent_bytes_max = self.unsent_bytes_max
         elif conversation in self._counted:
@@ -127,7 +129,7 @@ class ConnectionMemory:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
     def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
-        """Whether a connection may take so much more. Connections that hold far more are closed to make room."""
+        """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
         if self.bytes_max is None or conversation not in self._counted:
             self.count(conversation)
             return conversation in self._counted
@@ -148,7 +150,7 @@ class ConnectionMemory:
         return True
 
     def _weigh(self, conversation: Conversation) -> int:
-        """What a connection holds beyond what an idle one does."""
+        """Return how much more memory a connection holds than an idle one."""
         out, replica = conversation.out, self._replica
         return (
             conversation.queued_bytes
@@ -160,7 +162,7 @@ class ConnectionMemory:
         )
 
     def _book(self, conversation: Conversation, held: int, slack: int) -> None:
-        """Count what it holds, and the `slack` by which it may grow before it is weighed again."""
+        """Record a connection's size, plus the `slack` by which it may grow before it is measured again."""
         counted = conversation.fixed_bytes + held + slack
         self.counted_bytes += counted - self._counted[conversation]
         self._counted[conversation] = counted
@@ -170,7 +172,7 @@ class ConnectionMemory:
         return self._replica.now_ms >= self._recount_due_ms
 
     def _recount(self) -> dict[Conversation, int]:
-        """Weigh all, and return their weights. A long value or listing that waits for many clients counts once."""
+        """Measure all connections and return their sizes. A long frame shared by many counts once in the total."""
         self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _WEIGHED_PER_MS
         weights = {conversation: self._weigh(conversation) for conversation in self._counted}
         seen: set[int] = set()
@@ -185,8 +187,10 @@ class ConnectionMemory:
         return weights
 
     def _make_room(self, most: int) -> None:
-        """Close the largest connections until the rest hold `most`. They are taken from the address that holds the
-        most, so that a client gains nothing by spreading its load over many connections."""
+        """Close the largest connections until the total is at most `most`.
+
+        They are chosen from the address that holds the most, so a client gains nothing by using many connections.
+        """
         weights = self._recount()
         if self.counted_bytes <= most:
             return
@@ -217,11 +221,11 @@ class ConnectionMemory:
 
 
 def least_bytes(server_bytes_max: int) -> int:
-    """What connections may hold however full the tree is. Two clients that do not read fit into the most."""
+    """Return the memory guaranteed to connections however large the tree is: at most two full output queues."""
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
 def _sent_bytes(conversation: Conversation) -> int:
-    """A frame stays in memory until its last byte is sent."""
+    """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
     out = conversation.out
     return max(0, sum(map(len, out)) - conversation.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])

@@ -1,7 +1,7 @@
-"""Connection throttling: how many sessions may be asked for in a while. It is off unless it is configured.
+"""Connection throttling: a rate limit on session requests. It is off by default.
 
-After an outage all clients come back at once. Spreading their sessions over some seconds keeps the server answering
-those that are connected. A client that finds the bucket empty is disconnected and tries again.
+After an outage, all clients reconnect at once. Spreading their sessions over a few seconds keeps the server responsive
+to those that are connected. A client that finds the bucket empty is disconnected, and retries.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class Blue:
-    """Turning connections away at random before the tokens are gone: active queue management by the name of BLUE.
+    """Parameters of BLUE, an active queue management algorithm that drops connections at random before tokens run out.
 
     Attributes:
-        chance: a number from 0 to 1 by chance, such as random.random.
-        freeze_ms: how long the probability stays as it is at least.
-        increase, decrease: what a look at an empty bucket adds to the probability, and a look at a full one takes.
-        full_ratio: the bucket counts as full while no more than this part of it is missing.
+        chance: returns a random number from 0 to 1, like random.random.
+        freeze_ms: the minimum time between changes of the drop probability.
+        increase, decrease: how far the probability rises if the bucket is empty, and falls if it is full.
+        full_ratio: the bucket counts as full while at most this fraction of it is missing.
     """
 
     chance: Callable[[], float]
@@ -30,10 +30,10 @@ class Blue:
 
 
 class TokenBucket:
-    """At most `tokens` at once, `fill_count` more every `fill_ms`; no limit if `tokens` is 0.
+    """A bucket of `tokens` tokens that gains `fill_count` every `fill_ms`. If `tokens` is 0, there is no limit.
 
-    A new session takes `new_weight` tokens, one that comes back `renewed_weight`; `tokens` and `fill_count` count new
-    sessions. One that the server alone will know takes `local_weight`. With `blue` some are turned away by chance, too.
+    A new session costs `new_weight`, a resumed one `renewed_weight`, and a local one `local_weight`. `tokens` and
+    `fill_count` are measured in new sessions. With `blue`, some requests are also dropped at random.
     """
 
     def __init__(
@@ -61,18 +61,18 @@ class TokenBucket:
 
     @property
     def drop_probability(self) -> float:
-        """That a session is turned away although there are tokens."""
+        """The probability that a session is refused although tokens are available."""
         return self._drop_probability
 
     @property
     def deficit(self) -> int:
-        """Tokens that are gone."""
+        """The number of tokens missing from a full bucket."""
         return self._tokens - self._left
 
     def take(self, now_ms: int, *, is_renewed: bool = False, is_local: bool = False) -> bool:
-        """Take one session's tokens; False if there are too few. `now_ms` is of a clock that does not jump.
+        """Take the tokens for one session, or return False if it is refused. `now_ms` must be monotonic.
 
-        A session that comes back takes `renewed_weight`, whether it `is_local` or not.
+        A resumed session costs `renewed_weight`, whether or not it is local.
         """
         if self._tokens == 0:
             return True

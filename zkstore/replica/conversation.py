@@ -1,15 +1,15 @@
-"""One client's connection: the client's identities, what waits for its turn, and bytes out.
+"""The protocol state of one client connection: its identities, its queued requests and its output.
 
-The life of a conversation, and what becomes of bytes in each state (`clients.requests`):
+The state decides what `clients.requests` does with incoming bytes:
 
-    GREETING   the first four bytes are a four-letter word, else a ConnectRequest's length
-    JOINING    the session is being created; bytes wait
-    PROVING    the server demands an identity: auth and sasl only, until one is proved
-    SERVING    requests
-    LEAVING    a closeSession is under way; bytes are dropped
-    ENDED      what is in `out` is still to be sent, then the connection is to be closed
+    HANDSHAKE        the first four bytes are a four-letter word or the length of a ConnectRequest
+    CONNECTING       the session is being created or resumed, and bytes are buffered
+    AUTHENTICATING   the server requires a login, and accepts only auth and sasl packets
+    SERVING          requests are served
+    CLOSING          a closeSession is in flight, and bytes are dropped
+    ENDED            `out` is still to be sent, and then the socket is closed
 
-Answers come in the order of requests: what cannot be answered yet is in `waiting` (`clients.answers`).
+Replies are sent in request order. Requests that cannot be replied to yet are queued in `waiting` (`clients.replies`).
 """
 
 from __future__ import annotations
@@ -29,58 +29,60 @@ from zkstore.replica.sasl import SaslLogIn
 from zkstore.replica.waiting import ConversationState, Deferred, Lookup, PendingSync
 
 REPLY: Final = Struct(">iiqi")
-"""What each answer begins with: its length, and a ReplyHeader of xid, zxid and error code."""
+"""The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
 REPLY_BYTES: Final = 16
-"""Of the ReplyHeader, which the length counts."""
+"""The size of a ReplyHeader, which is included in the frame length."""
 
-# As an attribute of its class it would cost 70 ns with each answer, in Python 3.11.
+# Enum members are slow to look up in Python 3.11, and every reply needs this one.
 _ENDED: Final = ConversationState.ENDED
 
-_WAITING_BYTES: Final = 256  # a request that waits, beside its body
+_WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10
 
 
 class MemoryCounter(Protocol):
-    """What a conversation asks of `connection_memory.ConnectionMemory`."""
+    """The part of `connection_memory.ConnectionMemory` that a connection needs."""
 
     @property
     def unsent_bytes_max(self) -> int:
-        """A client with more unsent answers than this does not read them."""
+        """The hard limit on a connection's unsent output."""
 
     def count(self, conversation: Conversation) -> None:
-        """Weigh a connection that has grown."""
+        """Measure a connection that has grown."""
 
     def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
-        """Whether a connection may take so much more."""
+        """Return whether a connection may take `size` more bytes."""
 
     def forget(self, conversation: Conversation) -> None:
-        """Stop counting a connection."""
+        """Stop tracking a connection."""
 
 
 class Conversation:
-    """One connection's state. The socket's owner feeds `Replica.receive`, sends `out`, and calls `lost` last.
+    """The state of one client connection, like ZooKeeper's ServerCnxn but without I/O.
+
+    The network layer passes incoming bytes to `Replica.receive`, sends `out`, and finally calls `on_socket_closed`.
 
     Attributes:
-        out, out_bytes: frames to be sent, in order, and their length.
-        unsent_bytes_max: if they are longer, or `queued_bytes` is, the connection's memory is counted anew.
-        fixed_bytes: the memory that the connection takes while it is idle.
-        paused: requests were received that wait until the conversation is not blocked any more.
-        state, end_reason: ENDED asks for the connection to be closed once `out` is sent; the reason is for the log,
-            None where there is nothing to say.
-        peer: the other side's address, host and port.
-        identities: those that the client has proved; the first is where it comes from.
-        identities_bytes: the size of those that it has proved, which a learner forwards with each write.
-        withheld: by one-shot watch, the event that the client may not hear and the znode's ACL (`clients.events`).
-        withheld_bytes: about how much memory these take.
-        sasl: a log-in by SASL that has begun.
-        inbox: bytes that were received and not looked at for good.
-        long_request: one that is on its way, of which `inbox` has the beginning.
-        waiting: what is answered later, in order.
-        deferred_bytes: about how long the reads and syncs among it are, with their answers.
-        held, held_bytes: requests that may not be carried out yet, where that is limited (`clients.request_throttle`).
-        is_local: no other server knows the session.
-        is_vouched_for: the code that opened it has checked that the client may be served; nothing more is to be proved.
-        received, sent: frames, for the four-letter words; so are the fields from `established_ms` on.
+        out, out_bytes: the frames to send, in order, and their total length.
+        unsent_bytes_max: the connection's memory is measured again when `out_bytes` or `queued_bytes` exceeds this.
+        fixed_bytes: the memory that the connection takes while idle.
+        paused: whether received requests are waiting for backpressure to end.
+        state: see the module's docstring.
+        end_reason: why the connection was ended, for the log, or None if that is not worth logging.
+        peer: the client's host and port.
+        identities: the client's authenticated identities. The first is its IP address.
+        identities_bytes: their size. A learner forwards them with every write.
+        withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
+        withheld_bytes: their estimated memory.
+        sasl: the SASL exchange, once one has started.
+        inbox: bytes that were received but not yet consumed.
+        long_request: a large request that is still arriving. `inbox` holds its start.
+        waiting: the queue of requests that await their reply, in order.
+        deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
+        throttled, throttled_bytes: the requests held back by `clients.request_throttle`, and their size.
+        is_local: whether the session is known only to this server.
+        is_preauthenticated: whether the code that opened the connection has already authorized the client.
+        received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
     """
 
     __slots__ = (
@@ -133,11 +135,13 @@ class Conversation:
         memory: MemoryCounter,
         fixed_bytes: int,
     ) -> None:
-        """It puts itself among those `ready` when it has something to send, and calls `leave` when it has ended."""
+        """The connection adds itself to `ready` when it has output, and calls `leave` when it ends."""
         self._ready = ready
         self._leave = leave
         self._memory = memory
-        self._was_refused = False  # Then it is asked each time: else it could creep on by the slack of each count.
+        # After a refusal, every allocation is checked. Otherwise the connection could keep growing by the slack of each
+        # count.
+        self._was_refused = False
         self.fixed_bytes = fixed_bytes
         self.sasl: SaslLogIn | None = None
         self.inbox = b""
@@ -176,47 +180,47 @@ class Conversation:
 
     @property
     def has_input(self) -> bool:
-        """Whether bytes were received that have not been looked at for good."""
+        """Whether there are received bytes that have not been consumed."""
         return bool(self.inbox)
 
     def drop_long_request(self) -> None:
-        """Forget the long request, whether it is complete or will never be."""
+        """Release the large request that was arriving, because it is complete or never will be."""
         if self.long_request is not None:
             self.long_request.drop()
             self.long_request = None
 
-    # --- memory: each of these may end any connection, also this one -------------------------------
+    # --- memory accounting, which may close any connection, including this one ---------------------
 
     @property
     def queued_bytes(self) -> int:
-        """The memory of its requests and answers that are under way."""
+        """The estimated memory of the queued requests and unsent replies."""
         waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.held))
         return self.out_bytes + self.deferred_bytes + self.held_bytes + len(self.inbox) + waiting_bytes
 
     def took(self, size: int = 0) -> None:
-        """It holds `size` bytes more, beside what has been queued."""
+        """Account for what has been queued, and for `size` further bytes."""
         self.unsent_bytes_max -= size
         if self.queued_bytes > self.unsent_bytes_max:
             self._memory.count(self)
 
     def may_take(self, size: int, *, is_lasting: bool = True) -> bool:
-        """Whether there is memory for something that can be refused. An answer does not last; a watch does."""
+        """Try to reserve memory for something that can be refused. A watch is lasting, but a reply is not."""
         self.unsent_bytes_max -= size
         if self.queued_bytes > self.unsent_bytes_max or self._was_refused:
             self._was_refused = not self._memory.grant(self, size, is_lasting=is_lasting)
         return not self._was_refused
 
-    # --- bytes out --------------------------------------------------------------------------------
+    # --- output -----------------------------------------------------------------------------------
 
     def answer(self, xid: int, zxid: int, code: int, body: bytes) -> None:
-        """One answer: ReplyHeader and, if nothing failed, the body."""
+        """Queue a reply: a ReplyHeader and the body, which is empty after an error."""
         if len(body) > _SHARED_BYTES:
             self.answer_in_parts(xid, zxid, code, (body,))
         else:
             self.put(REPLY.pack(REPLY_BYTES + len(body), xid, zxid, code) + body)
 
     def answer_in_parts(self, xid: int, zxid: int, code: int, parts: tuple[bytes, ...]) -> None:
-        """One answer whose parts are not copied, so that many clients can share a long one."""
+        """Queue a reply without copying long parts, so that many connections can share them."""
         size = sum(map(len, parts))
         if size <= _SHARED_BYTES:
             self.answer(xid, zxid, code, b"".join(parts))
@@ -228,13 +232,13 @@ class Conversation:
             self.took()
 
     def tell(self, event: bytes) -> None:
-        """A watch event, a frame that all watchers may share."""
+        """Queue a watch event. All watchers may share the same frame."""
         self.put(event)
         if self.out_bytes > self.unsent_bytes_max:
             self.demand_reading()
 
     def demand_reading(self) -> None:
-        """End the connection if its client does not read its answers."""
+        """Close the connection if the client is not reading its replies. Otherwise account for the output."""
         most = self._memory.unsent_bytes_max
         if self.out_bytes > most:
             self.cut_off(f"more than {most} bytes wait for a client that does not read them")
@@ -242,15 +246,15 @@ class Conversation:
             self.took()
 
     def cut_off(self, reason: str) -> None:
-        """End the connection without sending what waits."""
+        """End the connection, and discard its unsent output."""
         self.out, self.out_bytes = [], 0
         self.end(reason)
-        self._ready[self] = None  # It may have ended before.
+        self._ready[self] = None  # `end` does not do this if the connection had already ended.
 
     def put(self, frame: bytes) -> None:
-        """Send one frame, its length included, or a word's answer."""
+        """Queue one frame including its length prefix, or the output of a four-letter word."""
         if self.state is _ENDED:
-            return  # It has been cut off: a frame in the middle of another would be the last thing it sees.
+            return  # If it was aborted, part of a frame may have been sent, and another frame would corrupt the stream.
         if not self.out:
             self._ready[self] = None
         self.out.append(frame)
@@ -259,10 +263,10 @@ class Conversation:
         if self.out_bytes > self.unsent_bytes_max:
             self._memory.count(self)
 
-    # --- the end ----------------------------------------------------------------------------------
+    # --- closing ----------------------------------------------------------------------------------
 
     def end(self, reason: str | None) -> None:
-        """No more input counts, and once `out` is sent the connection is to be closed."""
+        """Stop accepting input, and have the socket closed once `out` is sent."""
         if self.state is not _ENDED:
             self.state = ConversationState.ENDED
             self.end_reason = reason
@@ -275,15 +279,15 @@ class Conversation:
             self._ready[self] = None
 
     def lost(self) -> None:
-        """The connection is gone; whatever was to be sent on it, too."""
+        """End the connection because its socket is gone, and discard its unsent output."""
         self.end(None)
         self.out, self.out_bytes = [], 0
         self._memory.forget(self)
 
-    # --- figures ----------------------------------------------------------------------------------
+    # --- statistics -------------------------------------------------------------------------------
 
     def reset_statistics(self) -> None:
-        """As the word crst asks."""
+        """Reset the connection's statistics, for the four-letter word crst."""
         self.received = self.sent = 0
         self.last_opcode = 0
         self.last_xid = self.last_zxid = -1
@@ -292,4 +296,4 @@ class Conversation:
 
 
 Word = Callable[[Conversation, bytes], bytes | None]
-"""A four-letter word: the asking conversation and what follows the word; None to wait for more."""
+"""The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more."""

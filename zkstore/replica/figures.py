@@ -1,6 +1,6 @@
 """The replica's counters, for four-letter words and metrics. No decision depends on them.
 
-Whatever passes often is counted once for many: an inner loop adds up, and tells the sum.
+Frequent events are counted in batches: a hot loop sums them locally, and reports the total.
 """
 
 from __future__ import annotations
@@ -16,42 +16,44 @@ _GET_DATA: Final = int(Opcode.GET_DATA)
 
 
 class CountedClient(Protocol):
-    """The client of a counted connection."""
+    """The part of a client connection that the counters need."""
 
     peer: tuple[str, int]
     identities: tuple[Identity, ...]
 
 
 class Figures:
-    """Counters since start or `reset`.
+    """Counters since startup or the last `reset`, like ZooKeeper's ServerStats and ServerMetrics.
 
-    Reads are answered within the turn in which they arrive: their latency counts as 0 ms, as Apache's mostly does.
+    A read is served in the loop iteration in which it arrives, so its latency counts as 0 ms, as it mostly does in
+    Apache's server.
 
     Attributes:
-        operations: requests by opcode, those that no server knows as ERROR; but for the reads that are answered on the
-            spot, which `operation_counts` adds.
-        greetings: what was received before requests: words, connects, logins that are demanded.
-        updates_ms: from the reading of a write to its answer.
-        groups: txns of each segment that this server proposed or learned.
-        group_bytes: of each that it proposed; the newest had `last_group_bytes`, -1 before there is one.
-        gathering_ms: from the reading of a segment's first write until it was sealed.
-        proposal_ms: from a segment's newest write until a learner has it; by the wall clocks of two servers.
-        commits: txns that a quorum had while this server led.
-        quorum_ms: from the newest write of a segment until a quorum had it; of the leader only.
-        propagation_ms: from a segment's first write until it was applied here; elsewhere than on the leader by two wall
-            clocks, too.
-        quotas_exceeded: writes that this leader has refused for a quota, by the first part of the znode's path.
-        watchers_told: of each event, by its type.
-        held_ms: how long requests waited for others (`clients.request_throttle`).
-        token_deficits: how many tokens were gone when a session was asked for.
-        uncertified_here, uncertified_elsewhere: sessions asked for from this machine, and from others, by clients that
-            have shown no certificate.
-        connections_lost: those whose clients went away without closing their session.
-        connections_asked, connections_resumed: requests for a session, and those among them for one that exists.
-        old_servers: of Apache's, that run although this ensemble has taken over from them.
-        digests_compared, digests_differing: of the tree with the one of an Apache leader's, txn by txn.
-        names_right, names_wrong, names_skipped: what clients said of the ensemble they look for, and what nobody
-            compared.
+        operations: requests by opcode, with unknown opcodes under ERROR. It omits getData requests on the fast path,
+        which `operation_counts` adds.
+        handshake_packets: packets that precede requests: four-letter words, ConnectRequests and mandatory logins.
+        updates_ms: the time from reading a write to replying to it.
+        segment_txns: the number of txns in each segment that this server proposed or received.
+        segment_bytes: the size of each segment that it proposed.
+        last_segment_bytes: the size of the latest one, or -1 if there is none.
+        batching_ms: the time from reading a segment's first write to sealing the segment.
+        proposal_ms: the time from a segment's last write to its arrival at a learner, by two servers' wall clocks.
+        commits: txns committed while this server was the leader.
+        quorum_ms: the time from a segment's last write until a quorum had it. Only the leader measures it.
+        propagation_ms: the time from a segment's first write until it was applied here. On a learner, this also
+        compares two wall clocks.
+        quotas_exceeded: writes that this leader refused for a quota, by the first component of the path.
+        watchers_notified: the number of watchers of each event, by event type.
+        throttle_wait_ms: how long requests waited in `clients.request_throttle`.
+        token_deficits: the tokens missing from the connection throttle at each session request.
+        non_mtls_local, non_mtls_remote: session requests without a client certificate, from this machine and from
+        others.
+        connections_lost: connections whose clients left without closing their session.
+        connection_requests, connections_resumed: session requests, and those among them for an existing session.
+        old_servers: Apache servers that are still running although this ensemble has taken over from them.
+        digests_compared, digests_differing: comparisons of the tree's digest with an Apache leader's, one per txn.
+        ensemble_auth_successes, ensemble_auth_failures, ensemble_auth_skips: results of checking the ensemble name that
+        a client expects.
     """
 
     __slots__ = (
@@ -107,7 +109,7 @@ class Figures:
         self.reset()
 
     def reset(self) -> None:
-        """As the word srst asks: all counters start anew, but for what tells of the tree and of other servers."""
+        """Reset the counters for the four-letter word srst, except those about digests and other servers."""
         self.connections_rejected = self.connections_lost = 0
         self.connections_asked = self.connections_resumed = 0
         self.sessions_expired = self.sessions_revalidated = 0
@@ -137,27 +139,27 @@ class Figures:
 
     @property
     def requests(self) -> int:
-        """All of clients that have their session."""
+        """The number of requests from clients that have a session."""
         return self.received - self.greetings
 
     @property
     def reads(self) -> int:
-        """All requests that are not writes."""
+        """The number of requests that are not writes."""
         return self.requests - sum(map(self.operations.__getitem__, WRITES))
 
     @property
     def logged(self) -> int:
-        """Txns that this server proposed or learned."""
+        """The number of txns that this server proposed or received."""
         return int(self.groups.sum)
 
     def operation_counts(self) -> dict[int, int]:
-        """Requests by opcode."""
+        """Return the number of requests by opcode."""
         counts = dict(self.operations)
         counts[_GET_DATA] += self.requests - sum(counts.values())
         return counts
 
     def note_updates(self, count: int, latency_ms: int) -> None:
-        """So many writes took this long each, from their reading to their answers."""
+        """Count `count` writes that each took `latency_ms` from request to reply."""
         self.update_count += count
         self.update_total_ms += count * latency_ms
         if latency_ms > self.latency_max_ms:
@@ -165,7 +167,7 @@ class Figures:
         self.updates_ms.add(latency_ms, count)
 
     def note_connect(self, client: CountedClient, *, is_resumed: bool, deficit: int) -> None:
-        """Note how many tokens were gone when a client asked for a session."""
+        """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
         self.connections_asked += 1
         self.connections_resumed += is_resumed
         self.token_deficits.add(deficit)
@@ -175,7 +177,7 @@ class Figures:
             self.uncertified_elsewhere += not is_here
 
     def note_sealed(self, count: int, size: int, gathering_ms: int) -> None:
-        """A segment of so many txns and bytes was proposed."""
+        """Count a proposed segment of `count` txns and `size` bytes."""
         self.proposals += count
         self.last_group_bytes = size
         self.group_bytes.add(size)
@@ -183,29 +185,29 @@ class Figures:
         self.gathering_ms.add(gathering_ms)
 
     def note_learned(self, count: int, age_ms: int) -> None:
-        """A segment of so many txns came from the leader, its newest so old."""
+        """Count a segment of `count` txns from the leader, whose last txn is `age_ms` old."""
         self.groups.add(count)
         self.proposal_ms.add(max(0, age_ms))
 
     def note_committed(self, count: int, oldest_ms: int, newest_ms: int, *, leads: bool) -> None:
-        """A segment of so many txns is applied, whose oldest and newest are so old."""
+        """Count an applied segment of `count` txns, given the ages of its first and last txn."""
         self.propagation_ms.add(oldest_ms if oldest_ms > 0 else 0)
         if leads:
             self.commits += count
             self.quorum_ms.add(newest_ms if newest_ms > 0 else 0)
 
     def note_quota(self, path: str) -> None:
-        """A write of this znode is refused for a quota."""
+        """Count a write to `path` that was refused for a quota."""
         name = path[1:].partition("/")[0]
         self.quotas_exceeded[name] = self.quotas_exceeded.get(name, 0) + 1
 
     def note_event(self, event_type: EventType, watchers: int, frame_bytes: int) -> None:
-        """So many clients are told of something, by a frame of this length each."""
+        """Count a watch event that is sent to `watchers` clients."""
         self.watchers_told[event_type].add(watchers)
         self.event_bytes += watchers * frame_bytes
 
     def note_ensemble_name(self, *, is_compared: bool, is_wrong: bool) -> None:
-        """A client has said which ensemble it looks for."""
+        """Count one check of the ensemble name that a client expects."""
         if not is_compared:
             self.names_skipped += 1
         elif is_wrong:

@@ -1,15 +1,15 @@
-"""The learner's role: clients' writes, syncs and sessions go to the leader, and are answered when they come back.
+"""The role of a follower or observer: it forwards writes, syncs and session requests to the leader.
 
-What a client asked for waits in its conversation as on the leader, with a `Proposal` whose txn is not known yet. The
-leader forwards it in the stream of segments that all servers get, and names the ticket there (a claim): so the answer
-is made here by the same code as on the leader, from the txn, when it is applied. The leader keeps sessions' time; a
-learner only notes which clients it has heard.
+A forwarded write waits in its connection's queue as a `Proposal` whose txn is not known yet, and is identified by a
+number, its forwarding ticket. The leader broadcasts the txn in a segment as usual, and attaches a claim that links the
+txn to the ticket. When the txn is applied here, the reply is built by the same code as on the leader. The leader
+expires sessions; a learner only reports which clients are active.
 
-Tickets count up on one link. The role ends with the link, and with it all conversations, so none is ever waited for
-on another.
+Tickets are numbered per link. When the link breaks, the role and all its connections end, so a ticket is never awaited
+on another link.
 
-Only `FORWARDED_BYTES_MAX` are on their way to the leader at once, and the rest waits here in order: a link that is
-filled faster than the leader reads would be closed, and with it every client's connection.
+At most `FORWARDED_BYTES_MAX` bytes are in flight to the leader, and the rest is queued here in order. A link that fills
+faster than the leader reads would be closed, and every client connection with it.
 """
 
 from __future__ import annotations
@@ -55,13 +55,15 @@ from zkstore.wire.records import ConnectRequest
 
 _SET_DATA = int(Opcode.SET_DATA)
 _MULTI = int(Opcode.MULTI)
-TOGETHER_BYTES: Final = 64 << 10  # more would keep the leader waiting for the last of them
-_SHORT_IDENTITIES_BYTES: Final = 512  # so little for each outstanding write is far from filling the link
+# Send a batch of forwarded writes at this size. A larger one would keep the leader waiting for its end.
+TOGETHER_BYTES: Final = 64 << 10
+# Identities up to this size are ignored in flow control, because they cannot fill the link.
+_SHORT_IDENTITIES_BYTES: Final = 512
 _make_forward: Final = partial(tuple.__new__, Forward)
 
 
 class Learning:
-    """The role of a follower or an observer: in step with the leader at the other end of `link`."""
+    """The role of a follower or observer that is in sync with the leader at the other end of `link`."""
 
     __slots__ = (
         "_ensemble", "_forwarded", "_has_long_identities", "_line", "_link", "_replica", "_returning", "_sent",
@@ -80,24 +82,24 @@ class Learning:
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
         self._unsent_bytes = 0
-        self._line: deque[tuple[int, int, LinkMessage]] = deque()  # each message after its last ticket and its size
+        self._line: deque[tuple[int, int, LinkMessage]] = deque()  # Each entry is (last ticket, size, message).
         self._sent: deque[tuple[int, int]] = deque()
         self._sent_bytes = 0
-        self._has_long_identities = False  # Until then, no write pays for having its identities measured.
+        self._has_long_identities = False  # Identities are measured only once some client has long ones.
         self._returning: dict[int, tuple[Conversation, ConnectRequest]] = {}
         self._syncs: dict[int, PendingSync] = {}
         self._touched: dict[int, None] = {}
 
-    # --- figures that decide ----------------------------------------------------------------------
+    # --- load -------------------------------------------------------------------------------------
 
     @property
     def outstanding_count(self) -> int:
-        """Writes that were forwarded and did not come back."""
+        """The number of forwarded writes whose txns have not arrived yet."""
         return len(self._forwarded)
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether connections that have a write under way should not be read."""
+        """Whether to stop reading connections that have an outstanding write."""
         replica = self._replica
         return (
             len(self._forwarded) > replica.settings.outstanding_max
@@ -106,7 +108,7 @@ class Learning:
         )
 
     def heed_memory(self) -> None:
-        """Tell the leader at once whether memory is left: quick writes fill it before the next heartbeat."""
+        """Report the memory state to the leader now, because fast writes can fill memory before the next heartbeat."""
         self._ensemble.relay(self._link, Pong(PONG, 0, self._replica.tree.zxid, ()))
 
     # --- requests to the leader -------------------------------------------------------------------
@@ -114,13 +116,13 @@ class Learning:
     def propose_set(
         self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """A setData whose body is data[start:stop]."""
+        """Forward a setData whose body is data[start:stop]."""
         return self._forward(conversation, conversation.session_id, xid, _SET_DATA, data[start:stop])
 
     def propose_create(
         self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """A create or create2 whose body is data[start:stop]."""
+        """Forward a create or create2 whose body is data[start:stop]."""
         body = data[start:stop]
         if conversation.is_local:
             self._upgrade_for(conversation, opcode, body)
@@ -155,13 +157,13 @@ class Learning:
         return proposal
 
     def forward_own(self, session_id: int, opcode: int, body: bytes, identities: tuple[Identity, ...]) -> None:
-        """A write of the server's own, which nobody waits for."""
+        """Forward a write on the server's own behalf. Nobody waits for its reply."""
         self._ticket = ticket = self._ticket + 1
         self._forwarded[ticket] = Proposal(UNKNOWN_TXN, None, 0, opcode, self._replica.now_ms)
         self._unsent.append(Forward(FORWARD_LOCAL, ticket, session_id, 0, opcode, body, identities, 0))
 
     def send(self) -> None:
-        """Forward what has gathered, as far as the link has room. It keeps the order."""
+        """Send the queued messages in order, as far as the in-flight limit allows."""
         if self._unsent:
             self._line_up()
         line = self._line
@@ -178,7 +180,7 @@ class Learning:
             self._ensemble.relay(self._link, message)
 
     def _line_up(self) -> None:
-        """Make messages of the writes that have gathered: one, unless their identities make that too long."""
+        """Batch the unsent writes into one message, or into several if long identities make it too large."""
         unsent, size = self._unsent, self._unsent_bytes
         self._unsent, self._unsent_bytes = [], 0
         begin = 0
@@ -199,10 +201,10 @@ class Learning:
         self.send()
 
     def _upgrade_for(self, conversation: Conversation, opcode: int, body: bytes) -> None:
-        """If this request of a session that only this server knows creates an ephemeral, the session goes ahead of it.
+        """Upgrade a local session first if this request creates an ephemeral znode.
 
-        The link keeps their order. Where it breaks between them, this server knows no more than the leader does: the
-        server that leads then tells the client.
+        The link keeps the two requests in order. If it breaks between them, this server no longer knows the session,
+        and the next leader decides whether it exists.
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.needs_owner(opcode, body):
@@ -210,7 +212,7 @@ class Learning:
             self._forward(conversation, conversation.session_id, 0, Opcode.CREATE_SESSION, creation)
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
-        """To be answered once all is applied here that was committed when the leader, still leading, was asked."""
+        """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
         self._ticket += 1
         sync = PendingSync(UNKNOWN_ZXID, False, partial(answer_sync, self._replica, conversation), xid, body)
         self._syncs[self._ticket] = sync
@@ -221,30 +223,29 @@ class Learning:
     # --- sessions ---------------------------------------------------------------------------------
 
     def has_session(self, session_id: int) -> bool:
-        """True: a conversation ends with its session, so one that asks still has it."""
+        """Return True. A connection is closed when its session ends, so an open one has a live session."""
         return True
 
     def touch(self, session_id: int) -> bool:
-        """The session's client is alive, and the leader will hear of it. When the session ends, so does its
-        conversation, so one that asks still has it."""
+        """Mark the session as active for the next heartbeat. Return True, for the same reason as `has_session`."""
         if not self._replica.local.touch(session_id, self._replica.now_ms):
             self._touched[session_id] = None
         return True
 
     def take_touched(self) -> tuple[int, ...]:
-        """The sessions whose clients were heard of since the last time."""
+        """Return the sessions that were active since the last call."""
         touched = tuple(self._touched)
         self._touched.clear()
         return touched
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
-        """The leader proposes it; its id says that it began here."""
+        """Ask the leader to create a session, under an id that this server chooses."""
         conversation.state = ConversationState.JOINING
         body = connecting.pack_creation(timeout_ms, self._replica.make_password())
         self._forward(conversation, connecting.new_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-        """The leader says whether it is alive, and that it is here from now on."""
+        """Ask the leader to revalidate the session, and to record this server as its owner."""
         conversation.state = ConversationState.JOINING
         self._ticket += 1
         self._returning[self._ticket] = conversation, request
@@ -253,23 +254,23 @@ class Learning:
         self._ask(asking, len(password) + conversation.identities_bytes)
 
     def identified(self, conversation: Conversation) -> None:
-        """Each forwarded request carries its client's identities, so long ones count from now on."""
+        """Start measuring identities if this client's are long, because every forwarded request carries them."""
         self._has_long_identities |= conversation.identities_bytes > _SHORT_IDENTITIES_BYTES
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
-        """Nothing to do: the leader keeps the session's time."""
+        """Do nothing: the leader tracks session timeouts."""
 
     def session_closed(self, session_id: int) -> None:
-        """Stop reporting that the session's client is alive."""
+        """Stop reporting the session as active."""
         self._touched.pop(session_id, None)
 
     def config_applied(self) -> None:
-        """Nothing to do: the leader alone acts on a new configuration."""
+        """Do nothing: only the leader acts on a new configuration."""
 
     # --- from the leader --------------------------------------------------------------------------
 
     def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
-        """Find the proposals that were forwarded among the txns. Raises InvariantError where a claim cannot be."""
+        """Match a segment's txns with the forwarded proposals. Raise InvariantError if a claim is invalid."""
         proposals = [Proposal(txn, None, 0, 0, 0) for txn in txns]
         for index, ticket, code, body in claims:
             proposal = self._forwarded.pop(ticket, None)
@@ -285,7 +286,7 @@ class Learning:
         return proposals
 
     def take(self, message: LinkMessage) -> None:
-        """What the leader has to say. Raises PeerMessageError for what it would not."""
+        """Handle a message from the leader. Raise PeerMessageError if it is unexpected."""
         if isinstance(message, Synced) and message.ticket in self._syncs:
             sync = self._syncs.pop(message.ticket)
             sync.zxid, sync.is_confirmed = message.zxid, True
@@ -293,7 +294,7 @@ class Learning:
         elif isinstance(message, Revalidated) and message.ticket in self._returning:
             conversation, request = self._returning.pop(message.ticket)
             if conversation.state != ConversationState.JOINING:
-                return  # The client has left meanwhile.
+                return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""
                 connecting.admit(self._replica, conversation, request.session_id, message.timeout_ms, password)
@@ -303,7 +304,7 @@ class Learning:
             raise PeerMessageError(f"{type(message).__name__}, which answers nothing that was asked")
 
     def tick(self) -> None:
-        """Nothing to do: the leader keeps the sessions' time."""
+        """Do nothing: the leader tracks session timeouts."""
 
 
 def _together(forwards: list[Forward]) -> Forward | Forwards:
@@ -311,7 +312,7 @@ def _together(forwards: list[Forward]) -> Forward | Forwards:
 
 
 def _operations(body: bytes) -> tuple[int, ...]:
-    """The operations of a multi, for its answer; of one that makes no sense the leader knows the answer."""
+    """Return a multi's opcodes, which its reply needs. For a malformed multi, the leader supplies the reply."""
     try:
         return tuple(operation.opcode for operation in MultiRequest.decode(Reader(body)).ops)
     except (RequestError, TruncatedRecordError):

@@ -1,9 +1,8 @@
-"""Listings: the answers to getChildren of large parents, kept encoded until their children change.
+"""A cache of encoded getChildren responses for znodes with many children.
 
-Ten thousand names take over a millisecond to put into a vector, and many clients that watch the children of one znode
-ask for them one after the other. A listing is good as long as its parent's record says what it said when the listing
-was made: every child that comes or goes counts up the parent's cversion and sets its pzxid. So nothing has to be told
-when the tree changes, from wherever that comes.
+Encoding thousands of names is slow, and all clients that watch a znode's children request them at about the same time.
+An entry is valid while the parent's cversion and pzxid are unchanged, because creating or deleting a child updates
+both. So code that changes the tree never has to invalidate the cache.
 """
 
 from __future__ import annotations
@@ -20,23 +19,23 @@ from zkstore.model.record import image_end
 from zkstore.model.stat import CVERSION_FROM_END
 from zkstore.model.tree import Tree
 
-_CHILDREN_FIELDS: Final = Struct(">i20xq")  # of a Stat, from its cversion on: that, and pzxid
-_KEPT_FROM: Final = 50  # fewer names are encoded in a few microseconds
+_CHILDREN_FIELDS: Final = Struct(">i20xq")  # Reads cversion and pzxid from a Stat, starting at cversion.
+_KEPT_FROM: Final = 50  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10
 
 Demand = Callable[[int], None]
-"""Is told the length of a long vector before that is made, and may raise an error."""
+"""A callback that gets the size of a long vector before it is built, and may raise an error to prevent that."""
 
 ListingKey = tuple[int, int]
 """A parent's cversion and pzxid."""
 
 
 class Listings:
-    """The encoded children of one tree's znodes. The oldest are given up where all together exceed `bytes_max`.
+    """The encoded child lists of one tree. The oldest entries are evicted when the total exceeds `bytes_max`.
 
     Attributes:
-        bytes_max: the server lowers it where memory is small.
-        kept_bytes: the lengths of all that are kept.
+        bytes_max: the cache's capacity. The server lowers it if it has little memory.
+        kept_bytes: the total size of the entries.
     """
 
     __slots__ = ("_kept", "_tree", "bytes_max", "kept_bytes")
@@ -48,7 +47,7 @@ class Listings:
         self.kept_bytes = 0
 
     def of(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
-        """The vector of the names of a znode's children, in order of their creation. The znode must exist."""
+        """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
         children = self._tree.children.get(parent, {})
         name_at = len(parent) + 1 if parent != paths.ROOT else 1
         if len(children) < _KEPT_FROM:
@@ -75,9 +74,9 @@ class Listings:
 
 
 def encode(names: Collection[bytes], name_at: int, demand: Demand) -> bytes:
-    """The vector of these paths, each from `name_at` on.
+    """Encode these paths as a vector, each without its first `name_at` bytes.
 
-    It is written into one buffer: a list of the parts, and joining it, would take ten times the memory.
+    This writes into a single buffer, because joining a list of parts would take many times the memory.
     """
     size = 4 + sum(map(len, names)) + (4 - name_at) * len(names)
     if size > _SHORT_BYTES:

@@ -1,13 +1,13 @@
-"""Sessions that one server alone knows: no txn makes or ends them (ZooKeeper's localSessionsEnabled).
+"""Local sessions, which only one server knows and which need no txns (ZooKeeper's localSessionsEnabled).
 
-They cost the others nothing, which counts where thousands of clients only watch. What such a client writes goes to the
-leader as any other's does. But an ephemeral needs an owner that every server knows: before the first one is created,
-the session is *upgraded*, by the txn that creates a session, under its own id. From then on it is as any other.
+They cost the other servers nothing, which matters when thousands of clients only watch. Their writes go to the leader
+as usual. But an ephemeral znode needs an owner that every server knows. So before the first one is created, the session
+is *upgraded* to a global session, by a createSession txn with the same id.
 
-The server's own clock ends them. They outlive its roles: a client that comes back to this server, after another leader
-was elected, finds its session; at another server it is refused. A restart forgets them all.
+Each server expires its own local sessions. They survive a leader election, so a client can resume its session on the
+same server, but not on another one. They do not survive a restart.
 
-A server without a leader that serves reads has no other sessions than these (`read_only`).
+A server in read-only mode has only local sessions (`read_only`).
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from zkstore.wire.records import CreateRequest
 
 
 class LocalSessions:
-    """Those of one server.
+    """One server's local sessions.
 
     Attributes:
-        tracker: when they expire.
+        tracker: their expiry times.
     """
 
     __slots__ = ("_passwords", "tracker")
@@ -41,30 +41,30 @@ class LocalSessions:
         return session_id in self._passwords
 
     def password(self, session_id: int) -> bytes | None:
-        """What proves that a client's session is one of these; None if it is none."""
+        """Return the session's password, or None if it is not a local session."""
         return self._passwords.get(session_id)
 
     def add(self, session_id: int, timeout_ms: int, password: bytes, now_ms: int) -> None:
-        """Begin a session; it needs no txn."""
+        """Create a local session."""
         self._passwords[session_id] = password
         self.tracker.add(session_id, timeout_ms, now_ms)
 
     def touch(self, session_id: int, now_ms: int) -> bool:
-        """The session's client is alive; False if it is none of these."""
+        """Renew the session's timeout. Return False if it is not a local session."""
         return self.tracker.touch(session_id, now_ms)
 
     def restart(self, now_ms: int) -> None:
-        """The server serves again: all have their whole timeout."""
+        """Give every session a full timeout, because the server has started serving again."""
         for session_id in self._passwords:
             self.touch(session_id, now_ms)
 
     def forget(self, session_id: int) -> None:
-        """Remove a session that has ended, or has been upgraded."""
+        """Remove a session that has ended or has been upgraded."""
         self.tracker.remove(session_id)
         self._passwords.pop(session_id, None)
 
     def hand_over(self, conversation: Conversation) -> tuple[int, bytes]:
-        """The conversation's session is about to be known to all servers: return its timeout and password."""
+        """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
         session_id = conversation.session_id
         timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]
         assert timeout_ms is not None, "a session here without a time"
@@ -73,14 +73,14 @@ class LocalSessions:
         return timeout_ms, password
 
     def timeouts(self) -> dict[int, int]:
-        """Each session's timeout in ms, by session id."""
+        """Return each session's timeout in ms, by session id."""
         return {session_id: self.tracker.timeout_ms(session_id) or 0 for session_id in self._passwords}
 
 
 def needs_owner(opcode: int, body: bytes) -> bool:
-    """Whether this request would create an ephemeral. One that makes no sense would not: the leader says what is wrong.
+    """Return whether the request would create an ephemeral znode. A malformed one is left to the leader to reject.
 
-    The request may still fail: as in ZooKeeper, the session is upgraded before anything else is checked.
+    The request may still fail. As in ZooKeeper, the session is upgraded before anything else is checked.
     """
     try:
         if opcode in PLAIN_CREATES:

@@ -1,8 +1,8 @@
-"""Requests that arrive in many pieces, which a `jute.maxbuffer` of up to a gigabyte allows.
+"""Buffers large requests that arrive in many reads. `jute.maxbuffer` can allow up to a gigabyte.
 
-Their pieces are joined once, when the last one is there: joined at each arrival, 30 MB took ten seconds. And all that
-are on their way at once are bounded together, or sixty clients could fill the memory with halves of requests. One alone
-may always come, if memory has room for it.
+The pieces are joined once, when the last one arrives, because joining on every read takes quadratic time. The total
+size of incomplete requests is limited, or a few dozen clients could fill memory with them. A single request is always
+accepted if there is memory for it.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 
 COPIES: Final = 6
-"""How often a request's bytes are in memory at worst: in pieces, whole, as data, in segment, page and tree."""
+"""The most copies of a request that can be in memory: its pieces, frame, data, segment, LMDB page and record."""
 
 
 class Arrivals:
-    """All long requests that are on their way to one server.
+    """Accounts for all incomplete large requests of one server.
 
     Attributes:
-        bytes_wanted: their lengths together.
-        room_bytes: what the server may still take; None where there is no limit. The server sets it.
+        bytes_wanted: the sum of their full lengths.
+        room_bytes: the server's free memory, or None if there is no limit. The server sets it.
     """
 
     __slots__ = ("bytes_wanted", "room_bytes")
@@ -31,7 +31,7 @@ class Arrivals:
         self.room_bytes: int | None = None
 
     def begin(self, length: int, lacking: int) -> LongRequest:
-        """A request of `length` bytes of which some are `lacking`. Raises ProtocolError if there is no room for it."""
+        """Start a request of `length` bytes, of which `lacking` are to come. Raise ProtocolError if it does not fit."""
         if self.room_bytes is not None and COPIES * length + self.bytes_wanted > self.room_bytes:
             raise ProtocolError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
@@ -45,7 +45,7 @@ class Arrivals:
 
 
 class LongRequest:
-    """What comes of one of them, until it is whole or its client gone."""
+    """The pieces of one large request, kept until it is complete or its client disconnects."""
 
     __slots__ = ("_arrivals", "_lacking", "_length", "_pieces")
 
@@ -57,11 +57,11 @@ class LongRequest:
         arrivals.bytes_wanted += length
 
     def take(self, data: bytes) -> list[bytes]:
-        """All that came, once nothing is lacking; nothing before."""
+        """Add a piece. Return all pieces if the request is now complete, and an empty list otherwise."""
         self._pieces.append(data)
         self._lacking -= len(data)
         return [] if self._lacking > 0 else self._pieces
 
     def drop(self) -> None:
-        """Stop counting its bytes as wanted: the request is complete, or its connection has ended."""
+        """Release the request's reservation, because it is complete or its connection has ended."""
         self._arrivals.bytes_wanted -= self._length

@@ -1,13 +1,13 @@
-"""One server of an ensemble: its part in agreement and its replica of the state, in one pure piece.
+"""One ensemble member as a pure state machine: its consensus peer and its replica.
 
-A `Peer` decides what is agreed on, a `Replica` what that means; here they are put together, and neither knows the
-other. Events go in as calls, effects come out: those of `zab.effects` that concern the network and the disk, the log
-and people. Those that concern the state machine are carried out here. A server alone is a member,
-too: see `server_alone`.
+The `Peer` decides which txns are committed, and the `Replica` applies them and serves clients. Neither knows the other;
+this module connects them. Events come in as method calls. Effects (`zab.effects`) that concern the replica are executed
+here, and those for the network, the disk and the operator are left to the host. A standalone server is a member too;
+see `standalone`.
 
-    the world      dialled, accepted, received, broke, heard, done, failed, tick ...      as `Peer` takes them
-    clients        `replica.converse(...)` gives a conversation, which is fed bytes; then `flush`
-    the owner      after each of these takes `effects`, and the conversations in `replica.ready`
+    network and disk   call the `on_*` methods and `tick`, which pass the event to the `Peer`
+    clients            `replica.open_connection` returns a connection; feed it bytes, and then call `flush`
+    the host           after each call, takes `effects` and the connections in `replica.ready`
 """
 
 from __future__ import annotations
@@ -63,20 +63,20 @@ from zkstore.zab.settings import DurableState, PeerSettings
 
 _STALL_MS: Final = 500
 _STALLS_PER_TICK: Final = 4
-"""A call of `tick` later than that was the server's own standstill, and not its clients' silence."""
+"""A longer gap between calls of `tick` means that the server itself was paused, not that its clients were silent."""
 
 
 _TRY_AGAIN_MS: Final = 5_000
 
 
 class StateMachine:
-    """A peer and a replica.
+    """A consensus peer and a replica, wired together.
 
     Attributes:
-        effects: what the owner is to do, in order; it empties the list.
-        peer, replica: to be read, and the replica's conversations to be fed.
-        members: the configuration that is committed.
-        is_stopped: a Stop was among the effects, and nothing is taken any more.
+        effects: what the host has to do, in order. The host empties the list.
+        peer, replica: the host may read these, and feed the replica's connections.
+        members: the committed membership.
+        is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
 
     def __init__(
@@ -90,12 +90,14 @@ class StateMachine:
         *,
         names_members: bool = True,
     ) -> None:
-        """`replica` holds the tree as of `state.committed_zxid`; `tail` is what the log holds after it, not known to
-        be committed. `members` are those that the server was started with: they count until an ensemble has agreed on
-        others, which its first leader has it do if it `names_members`. What a tree names that came from elsewhere, as
-        a restored one does, says nothing here; nor does it to a server alone.
+        """Start from recovered state.
 
-        Raises InvariantError, DamageError and ConfigError where these do not fit each other.
+        `replica` holds the tree at `state.committed_zxid`. `tail` is the rest of the log, which may be uncommitted.
+        `members` is the configured membership. It applies until the ensemble has committed one, which its first leader
+        proposes if `names_members` is set. A membership in the tree is ignored if the tree came from elsewhere, such as
+        a backup, or if the server is standalone.
+
+        Raises InvariantError, DamageError or ConfigError if the arguments are inconsistent.
         """
         self.replica = replica
         self.members = (members_in(replica.tree) if names_members and state.ensemble_id else None) or members
@@ -129,8 +131,10 @@ class StateMachine:
     def begin_own(
         self, settings: PeerSettings, members: Membership, state: DurableState, history: SegmentChain
     ) -> None:
-        """Be a server of another ensemble, which goes on with this tree: one that has taken Apache's place. There is no
-        role, and nothing is under way; then `start`."""
+        """Become a member of the new ensemble that takes over from Apache's, keeping the current tree.
+
+        The replica must have no role and nothing outstanding. Call `start` afterwards.
+        """
         replica = self.replica
         self.members = members
         self.peer = Peer(settings, members, state, history, replica.now_ms)
@@ -140,20 +144,20 @@ class StateMachine:
         replica.settings = replace(replica.settings, server_id=settings.server_id)
         replica.next_session_id = first_session_id(settings.server_id, replica.time_ms)
 
-    # --- the world's events -----------------------------------------------------------------------
+    # --- events from the network, the disk and the clock -------------------------------------------
 
     def set_clocks(self, now_ms: int, time_ms: int) -> None:
-        """The time, before any other call: a clock that never goes back, and the wall's."""
+        """Set the monotonic clock and the wall clock. Call this before each event."""
         self.peer.now_ms = self.replica.now_ms = now_ms
         self.replica.time_ms = time_ms
 
     def start(self) -> None:
-        """Start the peer and carry out what it asks for."""
+        """Start the peer, and execute its effects."""
         self.peer.start()
         self._carry_out()
 
     def tick(self) -> None:
-        """Time has passed; about every tenth of a tick."""
+        """Run the timers. Call this about ten times per tickTime."""
         replica = self.replica
         gap_ms = replica.now_ms - self._last_tick_ms
         self._last_tick_ms = replica.now_ms
@@ -168,8 +172,10 @@ class StateMachine:
             self._end_downgrade()
 
     def _end_downgrade(self) -> None:
-        """Once all others have gone back to the release before, they keep the ensemble's version without an order; and
-        servers that upgrade again later must not be held up by an old one."""
+        """Withdraw the downgrade request once all other members run 0.1.0.
+
+        They keep the ensemble's version low without it, and a stale request would block a later upgrade.
+        """
         replica = self.replica
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
@@ -180,90 +186,90 @@ class StateMachine:
             server_writes.write(replica, Opcode.MULTI, ENDING)
 
     def heard(self, vote: Vote) -> None:
-        """A vote of another server has arrived."""
+        """Handle a vote from another server."""
         self.peer.heard(vote)
         self._carry_out()
 
     def dialled(self, link: int, server_id: int) -> None:
-        """A Dial has succeeded."""
+        """Handle the success of a Dial effect."""
         self.peer.dialled(link, server_id)
         self._carry_out()
 
     def accepted(self, link: int) -> None:
-        """Another server has opened a link."""
+        """Handle a link that another server has opened."""
         self.peer.accepted(link)
         self._carry_out()
 
     def received(self, link: int, message: LinkMessage) -> None:
-        """A message on a link."""
+        """Handle a message received on a link."""
         self.peer.received(link, message)
         self._carry_out()
 
     def brought(self, link: int, slices: RowSlices) -> None:
-        """The rows of a snapshot that has begun on a link: all of them, as this server has them in memory."""
+        """Supply all rows of a snapshot that has started on a link, when this server already has them in memory."""
         self.peer.brought(link, slices)
         self._carry_out()
 
     def broke(self, link: int) -> None:
-        """A link is gone, or a Dial has failed."""
+        """Handle a broken link or a failed Dial."""
         self.peer.broke(link)
         self._carry_out()
 
     def done(self, effect: DiskEffect) -> None:
-        """A disk effect is on disk. An Install is reported by `installed`."""
+        """Handle the completion of a disk effect. For an Install, call `on_installed` instead."""
         self.peer.done(effect)
         self._carry_out()
 
     def installed(self, effect: Install, tree: Tree, crc: int) -> None:
-        """An Install is on disk: its tree, as of the end of a segment with that CRC."""
+        """Handle a completed Install. `tree` is the new tree, and `crc` is that of the last segment in it."""
         self._installed = tree, crc
         self.peer.done(effect)
         self._carry_out()
 
     def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """A disk effect, and with it every one asked for after it, has not been carried out and never will be."""
+        """Handle the failure of a disk effect. All disk effects requested after it are abandoned too."""
         self.peer.failed(effect, is_full, text)
         self._carry_out()
-        self.effects.append(self._noted)  # It may have been among them.
+        self.effects.append(self._noted)  # The version record may have been among them, so request it again.
 
     def heed_memory(self) -> None:
-        """`Replica.is_memory_tight` has changed."""
+        """React to a change of `Replica.is_memory_tight`."""
         role = self.replica.role
         if isinstance(role, Leading) or (isinstance(role, Learning) and self.peer.role == FOLLOWING):
             role.heed_memory()
             self._carry_out()
 
     def disk_ok(self) -> None:
-        """Tell the peer that the disk takes writes again."""
+        """Tell the peer that the disk accepts writes again."""
         self.peer.disk_ok()
         self._carry_out()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
-        """A SendSnapshot was carried out."""
+        """Handle the completion of a SendSnapshot effect."""
         self.peer.snapshot_sent(link, zxid, crc)
         self._carry_out()
 
     def hand_over(self, *, retires: bool = False) -> None:
-        """Stop leading, in order; if it `retires`, because this server is about to stop."""
+        """Hand leadership over gracefully. `retires` means that this server is about to shut down."""
         self.peer.hand_over(retires=retires)
         self._carry_out()
 
     # --- clients' requests ------------------------------------------------------------------------
 
     def pass_on(self) -> None:
-        """After conversations were fed: send what is for others, and refuse the writes of read-only mode."""
+        """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
         self._carry_out()
         if type(self.replica.role) is ReadOnly:
             self.replica.role.answer()
 
     def flush(self) -> None:
-        """As `pass_on`; and propose what this leader was asked for."""
+        """Like `dispatch`, but a leader also proposes its queued writes."""
         self.pass_on()
         while self.propose_next():
             pass
 
     def propose_next(self) -> bool:
-        """Propose one segment; False where there is none, this server does not lead, or too much is in flight."""
+        """Propose one segment. Return False if there is none, this is not the leader, or too much is in flight."""
         leading = self._leading
         if leading is None or not leading.open_count:
             return False
@@ -282,32 +288,32 @@ class StateMachine:
         self._carry_out()
         return True
 
-    # --- what roles ask of the others: `role.OtherServers` --------------------------------------------
+    # --- the `role.OtherServers` interface ------------------------------------------------------------
 
     def relay(self, link: int, message: LinkMessage) -> None:
-        """Send a message on a link; nothing happens if it is gone."""
+        """Send a message on a link. Do nothing if the link is gone."""
         self.peer.relay(link, message)
 
     def confirm(self) -> int:
-        """Have a quorum confirm that this server leads; 0 where that goes without saying."""
+        """Ask a quorum to confirm this leader, and return the check's ticket. Return 0 if standalone."""
         return 0 if self.peer.settings.is_alone else self.peer.confirm()
 
     def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
-        """Whether a quorum of these members is in step with this leader, not counting those `without`."""
+        """Return whether a quorum of `members` is in sync with this leader, not counting those in `without`."""
         return members.has_quorum(self.in_step() - without | {self.replica.settings.server_id})
 
     def in_step(self) -> set[int]:
-        """The ids of the learners that are in step with this leader; their word counts if they are voters."""
+        """Return the ids of the learners that are in sync and enrolled, so that their acks count if they are voters."""
         learners = self.peer.learners()
         return {learner.server_id for learner in learners if learner.is_up_to_date and learner.is_enrolled}
 
     def away(self) -> set[int]:
-        """The ids of members that are not in step with this leader, or have not said what they speak."""
+        """Return the ids of the members that are out of sync, or have not announced their versions."""
         here = {learner.server_id for learner in self.peer.learners() if learner.is_up_to_date}
         return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.abilities.keys())
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
-        """The version that the ensemble could go over to now; its present one where there is none."""
+        """Return the version that the ensemble could switch to now, or else its current version."""
         own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SPOKEN_BEFORE.most
         own = own._replace(holds=own.holds or goes_back)
         if now <= before if own.holds else now >= own.versions.most:
@@ -318,7 +324,7 @@ class StateMachine:
         return attainable(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
 
     def go_over_alone(self, version: int) -> bool:
-        """Have the data directory say which version is written in it, and then write that."""
+        """Switch a standalone server to a format version. The data directory records it before it is used."""
         if version != self.members.ensemble_version:
             self.members = replace(self.members, ensemble_version=version)
             self._note_version()
@@ -326,7 +332,7 @@ class StateMachine:
         return True
 
     def wanted_members(self) -> Membership | None:
-        """Those that this server's lines name, if the same lines are a quorum's of the present members; else None."""
+        """Return the membership in this server's configuration, if it is new and a quorum has the same, or else None."""
         wanted = self.peer.wanted
         if wanted is None or wanted.has_same_members(self.members):
             return None
@@ -335,14 +341,14 @@ class StateMachine:
         return wanted if self.members.has_quorum(like_minded) else None
 
     def is_moving(self) -> bool:
-        """Whether the ensemble has yet to agree on where its servers are, because all of them have moved."""
+        """Return whether all servers have new addresses that the ensemble has not committed yet."""
         wanted = self.peer.wanted
         return wanted is not None and self.members.version > 0 and is_elsewhere(wanted, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 
     def _carry_out(self) -> None:
-        """Do what concerns the state machine, leave the rest to the owner; until the peer asks for nothing more."""
+        """Execute the peer's effects for the replica, and queue the others for the host, until there are no more."""
         peer, handlers = self.peer, self._handlers
         while True:
             role = self.replica.role
@@ -379,14 +385,16 @@ class StateMachine:
             raise InvariantError("I6", segment.first_zxid, str(error)) from error
 
     def _rise(self, changed: Membership) -> None:
-        """The members are about to change, and with them what may be written."""
+        """Prepare for a membership change that was logged, which may raise the format version."""
         self._note_version()
         if changed.ensemble_version > self.members.ensemble_version:
             self._see_off(changed.ensemble_version)
 
     def _note_version(self) -> None:
-        """Have the disk say what an older release may find there: a later version before anything can be written in
-        it, a lower one once no other is under way."""
+        """Record on disk which format version the data directory may contain, for older releases to check.
+
+        A higher version is recorded before it is used, and a lower one only when no higher one is in flight.
+        """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
         noted = GoOver(version, self.replica.tree.overflowed_zxid)
@@ -395,7 +403,7 @@ class StateMachine:
             self.effects.append(noted)
 
     def _see_off(self, version: int) -> None:
-        """Drop learners that do not speak that version. They are no members yet, only about to be."""
+        """Disconnect the learners that do not support `version`. These can only be servers that are about to join."""
         for learner in self.peer.learners():
             ability = self.peer.abilities.get(learner.server_id)
             if ability is not None and ability.versions.most < version:
@@ -414,7 +422,7 @@ class StateMachine:
 
     def _dropped(self, effect: Dropped) -> None:
         if self._leading is not None and self.peer.role == LEADING:
-            self._leading.lose_proposals()  # It leads on, so nobody else has seen them.
+            self._leading.lose_proposals()  # It is still the leader, so no other server has seen these proposals.
         else:
             self.replica.drop_after(effect.zxid)
         while self._changes and self._changes[-1][0] > effect.zxid:
@@ -434,12 +442,14 @@ class StateMachine:
         self._note_version()
 
     def _lead(self, effect: Lead) -> None:
-        """Where the log held a change that takes this server's vote, it has handed leadership over already, and `Look`
-        follows."""
+        """Become the leader, unless the peer has already stepped down.
+
+        It does so if the log held a reconfig that removes this server's vote. A `Look` effect then follows.
+        """
         if self.peer.role != LEADING:
             return
         has_members = self._names_members and not self.peer.settings.is_alone
-        self.members = self.peer.config  # Before any were agreed on, the peer may have heard more of them.
+        self.members = self.peer.config  # Until a membership is committed, the peer may know a more complete one.
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
@@ -466,7 +476,7 @@ class StateMachine:
             self.peer.broke(effect.link)
 
     def _send(self, effect: Send) -> None:
-        """A Pong takes along which clients were heard of here, and whether memory is left; the peer knows neither."""
+        """Pass a Send to the host. Add the active sessions and the memory state to a Pong, as the peer knows neither."""
         message, role = effect.message, self.replica.role
         if type(message) is Pong and isinstance(role, Learning):
             effect = Send(

@@ -1,6 +1,6 @@
-"""What a mirror's client is told (`wire.mirror`): txns as entries, and a subtree as rows.
+"""Builds the contents of a mirror's stream (`wire.mirror`): entries from txns, and rows from a subtree.
 
-The same code serves txns that are being committed and txns from the log, so a client gets the same either way.
+The same code handles live commits and txns replayed from the log, so a client receives the same entries either way.
 """
 
 from __future__ import annotations
@@ -30,34 +30,34 @@ MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
 CREATES: Final = (kinds.CREATE, kinds.CREATE_OVERFLOWING)
 HALF_BYTES: Final = mirror.TICKET_BYTES // 2
 POINTER_BYTES: Final = 8
-"""What a walk takes for each child of the znode that it is at."""
+"""The memory that a subtree walk needs for each child of the current znode."""
 _ROWS_BYTES: Final = 64 << 10
 _SLICE: Final = 64
 _SHORT_ENTRIES_MAX: Final = 32
 _SHORT_LETTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10
-_SAVED_BYTES: Final = 200  # beside path and record
+_SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
 
 
 def viewpoint(top: bytes, identities: Iterable[Identity]) -> bytes:
-    """All that decides what a mirror shows, as a short key."""
+    """Return a hash of everything that determines what a mirror shows: its root and the client's identities."""
     return blake2b(msgpack.packb((top, sorted(set(identities)))), digest_size=32).digest()
 
 
 def ticket(viewpoint: bytes, zxid: int, crc: int) -> bytes:
-    """The first half of the ticket for the moment at which the segment with this `crc` ends."""
+    """Return the first half of the mirror ticket for `zxid`, where the segment with this `crc` ends."""
     return blake2b(b"%b%d %d" % (viewpoint, zxid, crc), digest_size=HALF_BYTES).digest()
 
 
 def sealed(key: bytes, viewpoint: bytes, zxid: int, half: bytes) -> bytes:
-    """The whole ticket."""
+    """Return the complete mirror ticket: the first half, followed by a keyed hash of it."""
     return half + blake2b(b"%b%b%b%d" % (key, viewpoint, half, zxid), digest_size=HALF_BYTES).digest()
 
 
 def steps_by_top(first_zxid: int, txns: Iterable[Sequence[Any]], tops: Container[bytes]) -> dict[bytes, list[Step]]:
-    """What these txns do at and below each of `tops`, in order."""
+    """Return the changes that these txns make at and below each of `tops`, in order."""
     found: dict[bytes, list[Step]] = {}
-    above: dict[bytes, list[bytes]] = {}  # by parent, because siblings are often written together
+    above: dict[bytes, list[bytes]] = {}  # Cached by parent, because siblings are often written together.
     for zxid, txn in enumerate(txns, first_zxid):
         for part in _parts(txn):
             path = part[4]
@@ -82,7 +82,7 @@ def _parts(txn: Sequence[Any]) -> Sequence[Sequence[Any]]:
 
 
 def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
-    """The ACL that a create or a setACL gives its znode."""
+    """Return the ACL that a create or setACL gives its znode."""
     entries = part[5 if part[0] == kinds.SET_ACL else 6]
     if entries is None:
         return OPEN_ACL
@@ -90,7 +90,7 @@ def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
 
 
 def is_short(entries: kinds.AclEntries) -> bool:
-    """Whether a cache may keep an ACL, which it does also after the znode is gone."""
+    """Return whether an ACL is small enough for a cache, which may keep it after the znode is deleted."""
     return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(entry[2]) for entry in entries]) <= _SHORT_LETTERS_MAX
 
 
@@ -102,10 +102,10 @@ _shared_acl: Final = lru_cache(64)(_acl_of)
 
 
 class Telling:
-    """Turns steps into the entries for one client. `acl_before` gives a znode's ACL before the first step.
+    """Turns steps into entries for one client. `acl_before` returns a znode's ACL before the first step.
 
     Attributes:
-        opened: znodes that a new ACL has opened to the client. Their rows have to follow.
+        opened: the znodes that a new ACL has made readable for the client. Their rows must be sent next.
     """
 
     def __init__(self, top: bytes, acl_before: Callable[[bytes], tuple[Acl, ...]], may_read: MayRead) -> None:
@@ -117,7 +117,7 @@ class Telling:
         self._is_shown: dict[bytes, bool] = {}
 
     def entries(self, steps: Iterable[Step]) -> list[Entry]:
-        """The entries of the next steps."""
+        """Return the entries for the next steps."""
         entries: list[Entry] = []
         for zxid, part in steps:
             kind, path = part[0], part[4]
@@ -141,10 +141,10 @@ class Telling:
         return entries
 
     def shows(self, path: bytes) -> bool:
-        """Whether the client may read a znode and all above it, up to the top."""
+        """Return whether the client may read a znode and all its ancestors up to the mirror's root."""
         known = self._is_shown
         if path not in known:
-            line = [path]  # a loop, because a path may be deeper than Python's stack
+            line = [path]  # Iterate, because a path can be deeper than Python's recursion limit.
             while line[-1] != self._top and parent_of(line[-1]) not in known:
                 line.append(parent_of(line[-1]))
             is_shown = line[-1] == self._top or known[parent_of(line[-1])]
@@ -167,34 +167,34 @@ class Telling:
 
 
 class Rows:
-    """A subtree as of the tree's present zxid, handed out a little at a time while the tree moves on.
+    """A snapshot of a subtree at the current zxid, which is read in batches while the tree keeps changing.
 
-    It copies on write, as `model.capture` does. So a large subtree never holds up other clients.
+    It uses copy-on-write, like `model.capture`, so a large subtree never blocks other clients.
     """
 
     def __init__(self, tree: Tree, top: bytes, may_read: MayRead) -> None:
         self._tree = tree
         self._may_read = may_read
-        self._saved: dict[bytes, bytes] = {}  # b"" for a znode that was not there
-        self._gone: dict[bytes, dict[bytes, None]] = {}  # by parent
-        self._passing: set[bytes] = set()  # came later, and were deleted by the last steps
+        self._saved: dict[bytes, bytes] = {}  # The value is b"" if the znode did not exist.
+        self._gone: dict[bytes, dict[bytes, None]] = {}  # The deleted znodes, by parent.
+        self._passing: set[bytes] = set()  # Znodes created after the snapshot and deleted by the latest steps.
         self._slices = self._walk(top)
         self._saved_bytes = self._listed = 0
 
     @property
     def weight_bytes(self) -> int:
-        """About how much memory it takes: the paths that it has yet to visit, and the records of then."""
+        """The estimated memory of the paths still to visit and of the saved records."""
         return _WALK_BYTES + POINTER_BYTES * self._listed + self._saved_bytes
 
     @property
     def saved_count(self) -> int:
-        """How many records of then it keeps, which the tree has replaced."""
+        """The number of old records that were saved before the tree replaced them."""
         return len(self._saved)
 
     def save(self, steps: Iterable[Step]) -> None:
-        """Keep the records that these steps are about to replace."""
+        """Save the records that these steps are about to replace."""
         records, saved = self._tree.records, self._saved
-        while self._passing:  # There may be no end of such znodes, so each is forgotten once the tree has lost it.
+        while self._passing:  # There can be any number of these, so drop each one once it has left the tree.
             if (path := self._passing.pop()) not in records:
                 self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
         for _, part in steps:
@@ -209,7 +209,7 @@ class Rows:
                 self._passing.add(path)
 
     def take(self) -> Entry | None:
-        """The next ROWS entry; None after the last."""
+        """Return the next ROWS entry, or None after the last."""
         paths: list[bytes] = []
         images: list[bytes] = []
         size = 0
@@ -222,7 +222,7 @@ class Rows:
         return (mirror.ROWS, paths, images) if size else None
 
     def _walk(self, top: bytes) -> Iterator[tuple[list[bytes], list[bytes], int]]:
-        """Paths that the client gets, their images, and how many bytes that counts as."""
+        """Yield batches of readable paths, with their data and Stats, and the size that each batch counts as."""
         tree, saved, gone = self._tree, self._saved, self._gone
         parents: deque[bytes] = deque()
         siblings = [top]
@@ -232,7 +232,7 @@ class Rows:
                 records = list(map(tree.records.get, paths, repeat(b"")))
                 size = sum(map(len, paths)) + sum(map(len, records))
                 is_plain = all(records) and saved.keys().isdisjoint(paths) and tree.special.keys().isdisjoint(paths)
-                if is_plain and size <= _ROWS_BYTES:  # Most are, and these need no loop in Python.
+                if is_plain and size <= _ROWS_BYTES:  # This common case needs no Python loop.
                     parents.extend(filter(tree.children.__contains__, paths))
                     yield paths, records, size
                     continue

@@ -1,11 +1,11 @@
-"""The streams of all mirrors at one server; `wire.mirror` describes the protocol.
+"""The server side of mirrors, which stream a subtree's changes to clients. `wire.mirror` describes the protocol.
 
-A segment is told just before it is applied. So the tree still has the ACLs of before, a client hears of its own write
-before the answer, and the commit itself goes its usual quick way. Only a segment that sets an ACL in a mirrored subtree
-is told txn by txn, because what the ACL opens has to be read as of that very txn.
+A segment is published just before it is applied. So the tree still has the old ACLs, a client sees its own write before
+the reply, and the commit can take its fast path. Only a segment that sets an ACL in a mirrored subtree is published txn
+by txn, because the znodes that become readable must be read at exactly that txn.
 
-What a client has no room for waits in its `Feed`. If that grows too long, the stream ends, and the client resumes it
-from the log. So a slow client costs a bounded amount of memory, and misses nothing.
+Data that exceeds a client's flow-control window is queued in its `MirrorStream`. If the queue grows too long, the
+stream ends, and the client resumes from the log. So a slow client costs bounded memory, and misses nothing.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from zkstore.wire.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.wire.segment import Segment
 
 QUEUED_BYTES_MAX = 4 << 20
-"""What may wait for the mirrors of one connection, together."""
+"""The limit on queued data for all mirrors of one connection together."""
 SAVED_SPARE = 10_000
 
 _PIECE_BYTES: Final = 150
 _FEED_BYTES: Final = 3 << 10
-_ROWS_BYTES: Final = 256 << 10  # what unread rows count as
+_ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot counts as.
 _MARK_EVERY_MS: Final = 2000
 _FEW_TOPS: Final = 8
 _ACLS_KEPT: Final = 64
@@ -46,18 +46,18 @@ _NOTHING: Final[bytes] = msgpack.packb(())
 
 
 class Mirrored(Protocol):
-    """What mirrors need of a `ReplicaState`."""
+    """The part of `ReplicaState` that mirrors need."""
 
     tree: Tree
     applied_crc: int
     now_ms: int
 
     def allows(self, acl: tuple[Acl, ...], permission: int, identities: tuple[Identity, ...]) -> bool:
-        """Whether one of the identities has one of the permissions."""
+        """Return whether the ACL grants one of the permissions to one of the identities."""
 
 
 class Piece(NamedTuple):
-    """Entries in msgpack. With `crc` they complete the moment `zxid`, where a segment with that CRC ends."""
+    """A batch of entries in msgpack. If `crc` is set, it completes the state at `zxid`, the end of that segment."""
 
     body: bytes
     zxid: int = 0
@@ -65,11 +65,11 @@ class Piece(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """What a client has missed: the txns after `after_zxid`, up to `end_zxid`.
+    """The txns that a client has missed: those after `after_zxid`, up to `end_zxid`.
 
     Attributes:
-        ticket: the first half of its ticket for `after_zxid`.
-        is_trusted: if that half is right, the client has been there. It cannot have worked it out.
+        ticket: the first half of the client's mirror ticket for `after_zxid`.
+        is_trusted: whether a correct `ticket` proves that the client was connected, as it cannot have computed it.
     """
 
     top: bytes
@@ -81,12 +81,12 @@ class Gap(NamedTuple):
 
 
 class Feed:
-    """One stream, and what waits to be sent in it.
+    """One mirror's stream and its send queue.
 
     Attributes:
-        gap: what has to come from the log before all that is in `queue`.
-        zxid: of the moment that was queued last; -1 while that one is not whole.
-        is_overrun: nothing more is queued; the stream ends once the queue is sent.
+        gap: the txns that must be replayed from the log before anything in `queue` is sent.
+        zxid: the zxid up to which the queued data is complete, or -1 if it ends in an incomplete state.
+        is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once it is sent.
     """
 
     def __init__(self, replica: Mirrored, conversation: Conversation, number: int, top: bytes) -> None:
@@ -103,19 +103,19 @@ class Feed:
         self.identify(replica)
 
     def identify(self, replica: Mirrored) -> None:
-        """Go by the identities that the connection has now."""
+        """Adopt the connection's current identities."""
         self.identities = self.conversation.identities
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
         self.may_read = partial(_may_read, replica, self.identities, {})
 
     @property
     def weight_bytes(self) -> int:
-        """About how much memory it takes."""
+        """The estimated memory of this stream."""
         rows_bytes = sum([rows.weight_bytes - _ROWS_BYTES for rows in self.rows]) if self.rows else 0
         return _FEED_BYTES + len(self.top) + self.queued_bytes + rows_bytes
 
     def send(self, status: Status, piece: Piece, key: bytes | None = None) -> None:
-        """Send one frame. `key` seals its ticket."""
+        """Send one frame. If `key` is given, it signs the frame's ticket."""
         body, zxid, crc = piece
         ticket = b"" if crc is None else mirror_entries.ticket(self.viewpoint, zxid, crc)
         if key is not None:
@@ -126,7 +126,7 @@ class Feed:
 
 
 class _Told(NamedTuple):
-    """Entries that serve every client with the same `verdicts` on the ACLs that played a part."""
+    """Encoded entries, which all clients share that get the same `verdicts` on the relevant ACLs."""
 
     verdicts: dict[tuple[Acl, ...], bool]
     body: bytes
@@ -134,13 +134,13 @@ class _Told(NamedTuple):
 
 
 class Mirrors:
-    """All streams of one replica.
+    """All mirror streams of one replica.
 
     Attributes:
-        feeds: by mirrored path. While it is empty, a commit calls nothing here.
-        recall: has a feed's `gap` read from the log, and calls `recalled` later. Set by the server; without it, a
-            client that has missed something gets the whole subtree again.
-        key: seals tickets. Set by a server whose clients can learn the log's CRCs; then it trusts only sealed tickets.
+        streams: the streams by mirrored path. While it is empty, commits do not call this class.
+        read_gap: starts reading a stream's `gap` from the log, and later calls `on_gap_read`. The server sets it.
+        Without it, a client that has missed changes receives the whole subtree again.
+        key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
     """
 
     def __init__(self, replica: Mirrored) -> None:
@@ -154,7 +154,7 @@ class Mirrors:
     # --- requests ---------------------------------------------------------------------------------
 
     def ask(self, conversation: Conversation, request: MirrorRequest) -> bool:
-        """Carry out a request, between two segments. False if there is no memory for it. Raises ProtocolError."""
+        """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
         feed = self._of.get(conversation, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
@@ -210,29 +210,29 @@ class Mirrors:
             del self._of[feed.conversation]
 
     def drop(self, conversation: Conversation) -> None:
-        """End the streams of a connection that is gone."""
+        """Close the streams of a connection that has ended."""
         for feed in list(self._of.get(conversation, {}).values()):
             self._close(feed)
 
     def weight_bytes(self, conversation: Conversation) -> int:
-        """About how much memory the streams of a connection take."""
+        """Estimate the memory of a connection's streams."""
         feeds = self._of.get(conversation)
         return sum([feed.weight_bytes for feed in feeds.values()]) if feeds else 0
 
     def identified(self, conversation: Conversation) -> None:
-        """A connection has logged in: its mirrors get all that it may read now."""
+        """Resend a connection's mirrors after a login, because it may now read more."""
         for feed in list(self._of.get(conversation, {}).values()):
             if feed.identities == conversation.identities:
                 continue
             if feed.queue or feed.gap is not None:
-                self._overrun(feed)  # What waits was chosen for the old identities, and needs their tickets.
+                self._overrun(feed)  # The queued data was filtered for the old identities, and needs their tickets.
             else:
                 feed.identify(self._replica)
                 self._replace(feed, has_gap=False)
                 self._mark(feed)
 
     def tick(self) -> None:
-        """Move quiet mirrors on now and then, so that they can resume from a part of the log that is still kept."""
+        """Advance idle mirrors periodically, so that they can resume from a part of the log that is still kept."""
         replica = self._replica
         if replica.now_ms >= self._mark_due_ms:
             self._mark_due_ms = replica.now_ms + _MARK_EVERY_MS
@@ -243,7 +243,7 @@ class Mirrors:
                 self._shed([feed for feed in feeds.values() if feed.rows])
 
     def _shed(self, feeds: list[Feed]) -> None:
-        """End streams of one connection whose unread rows keep more old records than one copy of the tree could."""
+        """End streams of one connection if their unsent snapshots save more records than a copy of the tree would need."""
         room = 2 * len(self._replica.tree.records) + SAVED_SPARE
         for feed in feeds:
             room -= (count := sum(rows.saved_count for rows in feed.rows))
@@ -253,7 +253,7 @@ class Mirrors:
                 self._close(feed)
 
     def recalled(self, feed: Feed, piece: Piece | None) -> None:
-        """Send the next piece of a feed's gap; None if the log cannot give it."""
+        """Send the next piece of a stream's gap. If `piece` is None, the log cannot supply it, so resend the subtree."""
         feed.is_recalling = False
         gap = feed.gap
         if not feed.is_open or gap is None:
@@ -268,16 +268,17 @@ class Mirrors:
             return
         ticket = mirror_entries.ticket(feed.viewpoint, piece.zxid, piece.crc)
         feed.gap = gap._replace(after_zxid=piece.zxid, ticket=ticket) if piece.zxid < gap.end_zxid else None
-        # A seal on a moment of the past would turn a ticket that was worked out into a trusted one.
+        # Signing a past zxid would turn a ticket that the client computed into a trusted one.
         feed.send(Status.BEHIND, piece, self.key if gap.is_trusted or feed.gap is None else None)
         self._pump(feed)
 
     # --- commits ----------------------------------------------------------------------------------
 
     def announce(self, segment: Segment, proposals: Sequence[Proposal]) -> bool:
-        """Tell of a segment that is about to be applied.
+        """Publish a segment that is about to be applied.
 
-        True if nothing was told, because it has to be txn by txn: call `before` and `after` for each, then `finish`.
+        Return True, and publish nothing, if it must be published txn by txn. The caller then calls `before_txn` and
+        `after_txn` for each txn, and `finish_segment` at the end.
         """
         tops = self.feeds
         if len(tops) <= _FEW_TOPS and not any(top in segment.data or is_at_or_below(CONFIG, top) for top in tops):
@@ -290,17 +291,17 @@ class Mirrors:
         return False
 
     def before(self, zxid: int, txn: Sequence[Any]) -> list[tuple[Feed, bytes]]:
-        """Tell of one txn that is about to be applied. Give the result to `after`."""
+        """Publish one txn that is about to be applied. Pass the result to `after_txn`."""
         found = mirror_entries.steps_by_top(zxid, (txn,), self.feeds)
         return [each for top, steps in found.items() for each in self._tell(top, steps, 0, None)]
 
     def after(self, opened: Iterable[tuple[Feed, bytes]]) -> None:
-        """The txn is applied: send the znodes that it has opened."""
+        """Queue the subtrees that the applied txn has made readable."""
         for feed, path in opened:
             self._queue(feed, Rows(self._replica.tree, path, feed.may_read))
 
     def finish(self) -> None:
-        """Complete the moment of a segment that was told txn by txn."""
+        """Mark the end of a segment that was published txn by txn."""
         for feed in [feed for feeds in self.feeds.values() for feed in feeds]:
             if feed.zxid < 0:
                 self._mark(feed)
@@ -351,7 +352,7 @@ class Mirrors:
     def _queue(self, feed: Feed, item: Piece | Rows) -> None:
         if not feed.is_open or feed.is_overrun:
             return
-        # The first moment is always taken, however large it is: else a stream might never get ahead.
+        # Always queue a change whole, however large it is. Otherwise a stream might never make progress.
         if feed.zxid >= 0 and feed.queued_bytes > QUEUED_BYTES_MAX // len(self._of[feed.conversation]):
             feed.is_overrun = True
             return
@@ -367,7 +368,7 @@ class Mirrors:
         self._pump(feed)
 
     def _pump(self, feed: Feed) -> None:
-        """Send what the client has room for."""
+        """Send as much as the client's flow-control window allows."""
         queue = feed.queue
         while feed.is_open and feed.untaken_bytes < mirror.WINDOW_BYTES:
             if feed.gap is not None:

@@ -1,10 +1,10 @@
-"""The tree as it will be: what the proposed and not yet applied txns make of it.
+"""The pending changes of the txns that are proposed but not yet applied, like ZooKeeper's outstandingChanges.
 
-A request is checked against this view, so that many writes may be under way at once. For each znode that an
-outstanding txn touches there is one `Prospect`, which names the last such txn; once that one has been applied, the
-tree says it itself and the prospect is retired. Of a znode that is only set, which is what most writes do, the last
-set's txn is kept instead, which has the new version. If proposals are lost (the disk is full, another leader), the
-whole view is cleared and the tree is the truth again.
+The leader validates requests against the tree plus these changes, so that many writes can be in flight at once. Each
+znode that an outstanding txn changes has one `ChangeRecord`, which names the last such txn. The record is retired when
+that txn is applied. For a znode that is changed only by setData, the most common write, the last txn is kept instead,
+because it has the new version. If proposals are lost (the disk is full, or the leader changes), everything is cleared,
+and only the tree counts.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from zkstore.model.txns import SetDataFields
 
 
 class Prospect(NamedTuple):
-    """What a znode will be after the txn `zxid`; that is 0 where nothing is under way but plain sets or a plain create.
+    """A znode's state after txn `zxid`. The zxid is 0 if at most fast-path sets or a fast-path create are outstanding.
 
-    `created` counts the children it ever had, in 32 bits with a sign; `owner` is the stored one; `exists` is False
-    where it will be deleted.
+    `created` counts the children ever created, as a signed 32-bit number. `owner` is the stored owner. `exists` is
+    False if the znode will be deleted.
     """
 
     zxid: int
@@ -39,34 +39,35 @@ class Prospect(NamedTuple):
 
     @property
     def is_ephemeral(self) -> bool:
-        """Whether a session owns it: no container, no TTL znode."""
+        """Whether a session owns the znode. Container and TTL znodes are not ephemeral."""
         return self.owner != 0 and not is_stored_only(self.owner)
 
 
 make_prospect: Final = partial(tuple.__new__, Prospect)
-"""A Prospect from a tuple of its fields, at a third of the cost."""
+"""Builds a ChangeRecord from a tuple of its fields, faster than the constructor does."""
 
 GONE: Final = Prospect(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
-"""Of a znode that will not exist."""
+"""The record of a znode that will not exist."""
 
 NEWBORN: Final = Prospect(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
-"""Shared by plain creates. It needs no zxid, because it stands only while that create is all that is under way."""
+"""The record shared by all fast-path creates. It needs no zxid, because any later change replaces it."""
 
 ProspectFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
-"""A Prospect, or the bare tuple of its fields, which costs a quarter of that again: every create makes one."""
+"""A ChangeRecord or a plain tuple of its fields. Every create builds one, and a plain tuple is much cheaper."""
 
 _Before: TypeAlias = "tuple[ProspectFields | None, SetDataFields | None]"
 
-_COUNTS: Final = Struct(">iiiq4xi")  # of a Stat: version, cversion, aversion, owner, number of children
+_COUNTS: Final = Struct(">iiiq4xi")  # Reads version, cversion, aversion, owner and numChildren from a Stat.
 
 
 class Outstanding:
-    """Prospects by path, over one tree.
+    """The change records of one tree, by path.
 
     Attributes:
-        prospects: of znodes that are made, deleted, or changed in more than their data.
-        sets: the last one, of znodes without extras that are only set; each path is in one of the two at most. Both are
-            to be used directly by the inner loops, outside of a multi.
+        prospects: the change records of znodes that are created, deleted, or changed in more than their data.
+        sets: the last txn of each znode without extras that is changed only by setData.
+
+    A path is in at most one of the two dicts. The fast paths use them directly, but never inside a multi.
     """
 
     __slots__ = ("_births", "_tree", "_undo", "prospects", "sets")
@@ -83,11 +84,11 @@ class Outstanding:
 
     @property
     def overflows(self) -> bool:
-        """Whether a counter of sequential names will be below zero."""
+        """Whether a sequence counter will become negative."""
         return any(prospect[4] < 0 for prospect in self.prospects.values())
 
     def look(self, path: bytes) -> Prospect | None:
-        """What a znode will be, or None if it will not exist."""
+        """Return a znode's state after all outstanding txns, or None if it will not exist."""
         prospect = self.prospects.get(path)
         if prospect is not None:
             return make_prospect(prospect) if prospect[1] else None
@@ -111,40 +112,40 @@ class Outstanding:
         return make_prospect((0, True, version, aversion, created, num_children, owner, acl))
 
     def expect(self, path: bytes, prospect: Prospect) -> None:
-        """Txn `prospect.zxid`, proposed just now, makes this of a znode."""
+        """Store the change record of a txn that has just been proposed."""
         set_before = self.sets.pop(path, None)
         if self._undo is not None and path not in self._undo:
             self._undo[path] = self.prospects.get(path), set_before
         self.prospects[path] = prospect
 
     def retire(self, path: bytes, zxid: int) -> None:
-        """Txn `zxid` has been applied; what a later one makes of the znode stays."""
+        """Drop a znode's change record now that txn `zxid` is applied, unless a later txn has replaced it."""
         prospect = self.prospects.get(path)
         if prospect is NEWBORN or (prospect is not None and prospect[0] == zxid):
             del self.prospects[path]
 
     def retire_set(self, txn: SetDataFields, zxid: int) -> None:
-        """`retire` for a set."""
+        """Like `retire`, for a setData."""
         if self.sets.get(txn[4]) is txn:
             del self.sets[txn[4]]
         else:
             self.retire(txn[4], zxid)
 
     def clear(self) -> None:
-        """Forget all proposals: they are lost, or applied."""
+        """Drop all change records, because their txns were applied or lost."""
         self.prospects.clear()
         self.sets.clear()
         self._births.clear()
 
-    # --- ephemerals under way ---------------------------------------------------------------------
+    # --- outstanding ephemerals -------------------------------------------------------------------
 
     def note_birth(self, session_id: int, path: bytes) -> None:
-        """An ephemeral has been proposed."""
+        """Record that the creation of an ephemeral znode was proposed."""
         births = self._births.setdefault(session_id, {})
         births[path] = births.get(path, 0) + 1
 
     def retire_birth(self, session_id: int, path: bytes) -> None:
-        """A proposed ephemeral is in the tree, or was taken back."""
+        """Record that a proposed ephemeral znode was created or rolled back."""
         births = self._births.get(session_id)
         if births is not None and path in births:
             births[path] -= 1
@@ -154,12 +155,12 @@ class Outstanding:
                     del self._births[session_id]
 
     def ephemerals(self, session_id: int) -> list[bytes]:
-        """All that this session will own, in the tree or proposed; what is about to be deleted is not among them."""
+        """Return the ephemeral znodes that a session will own after all outstanding txns."""
         held, prospects = self._tree.ephemerals.get(session_id, {}), self.prospects
         owned = []
         for path in held | dict.fromkeys(self._births.get(session_id, ())):
             prospect = prospects.get(path)
-            # Most are as the tree has them, and a session may own tens of thousands.
+            # Avoid `look`: most have no change record, and a session can own tens of thousands.
             will_own = path in held if prospect is None else prospect[1] and prospect[6] == session_id
             if will_own:
                 owned.append(path)
@@ -168,15 +169,15 @@ class Outstanding:
     # --- multi: all or nothing --------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Remember what follows, so that it can be taken back."""
+        """Start recording changes, so that they can be rolled back."""
         self._undo = {}
 
     def keep(self) -> None:
-        """Keep what has changed since `begin`."""
+        """Keep the changes made since `begin`."""
         self._undo = None
 
     def take_back(self) -> None:
-        """Undo what has changed since `begin`."""
+        """Undo the changes made since `begin`."""
         assert self._undo is not None, "nothing was begun"
         for path, (prospect, set_before) in self._undo.items():
             if prospect is None:

@@ -1,4 +1,4 @@
-"""A proposal: a txn under way, and the client to answer once it has been applied."""
+"""Proposals: txns in flight, each with the client that gets the reply once it is applied."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from zkstore.model.acl import Identity
 from zkstore.model.txns import CreateFields, SetDataFields, Txn
 
 OPERATION_BYTES: Final = 400
-"""The memory that each operation of a multi takes while it is under way, beside its bytes in the request."""
+"""The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
 
 
 class Asker(Protocol):
-    """Whose request it is: a client's `Conversation` here, or a `Remote`."""
+    """The source of a request: a `ClientConnection` of this server, or a `Remote`."""
 
     session_id: int
     identities: tuple[Identity, ...]
     is_local: bool
 
     def end(self, reason: str | None) -> None:
-        """Take no more requests from it, for this reason."""
+        """Stop accepting requests from this source. `reason` is for the log."""
 
 
 @dataclass(slots=True, eq=False)
@@ -28,14 +28,14 @@ class Proposal:
     """One txn between its request and its commit.
 
     Attributes:
-        txn: what will be logged and applied; a set or create may stand here as its bare fields.
-        conversation: the one that gets the answer; None where the server itself proposed it.
-        xid, opcode: of the request.
+        txn: the txn to log and apply. A fast-path setData or create is a plain tuple of its fields.
+        connection: the requester that gets the reply, or None if nobody waits for one.
+        xid, opcode: from the request's header.
         started_ms: when the request was read, on the replica's monotonic clock.
-        operations: a multi's opcodes, in order, for its answer.
-        size: bytes of the request's body, and what a multi's operations and an expanded ACL take on top.
-        failure: an answer that is known already, because the request failed: (error code, body).
-        request: its body, where there is an audit log to tell of it.
+        operations: a multi's opcodes in order, which its reply needs.
+        size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
+        failure: (error code, body) of the reply, if the request has failed.
+        request: the request's body, kept only for the audit log.
     """
 
     txn: Txn | SetDataFields | CreateFields
@@ -51,10 +51,10 @@ class Proposal:
 
 @dataclass(slots=True, eq=False)
 class Remote:
-    """A request that a learner forwarded, in the place of the client's conversation, which is the learner's.
+    """The leader's stand-in for the client connection of a request that a learner forwarded.
 
-    The learner answers its client itself, when it applies the txn: the leader only tells it which txn is the answer to
-    which `ticket`, on the link that the request came by. Where it `is_local`, only the learner knows the session.
+    The learner replies to its client when it applies the txn. The leader only tells it, over `link`, which txn belongs
+    to which `ticket`. If `is_local` is set, only the learner knows the session.
     """
 
     link: int
@@ -65,4 +65,4 @@ class Remote:
     is_local: bool
 
     def end(self, reason: str | None) -> None:
-        """Nothing to do: the learner ends its client's connection itself."""
+        """Do nothing: the learner closes its client's connection itself."""

@@ -1,7 +1,8 @@
-"""The role of a server that has found no leader for a while and serves reads all the same, to clients that accept it.
+"""Read-only mode: the role of a server that has had no leader for a while, but still serves reads.
 
-What it reads from is the past: the others may have gone on. So only clients that ask for it are let in, and they cannot
-write, nor sync. Their sessions are local ones: where those are not switched on nobody is let in, as at Apache's server.
+Its data may be stale, because the other servers may have moved on. So it admits only clients that accept read-only
+mode, and refuses writes and syncs. Their sessions are local. As in Apache's server, no client is admitted unless local
+sessions are enabled.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest
 
 PATIENCE_MS: Final = 2_000
-"""For so long, and for a tick at least, a server looks for a leader and serves nobody."""
+"""A server enters read-only mode after this long without a leader, or after one tick if that is longer."""
 
 
 class ReadOnly(Idle):
     """Serves reads while there is no leader.
 
-    Writes are refused, in their turn among the answers: `answer` gives what is refused its answer.
+    Refused writes are queued like other writes to keep replies in order, and `send_refusals` replies to them.
     """
 
     is_serving = True
@@ -38,15 +39,15 @@ class ReadOnly(Idle):
         self._unanswered: list[Proposal] = []
 
     def has_session(self, session_id: int) -> bool:
-        """Whether this server has opened the session, and it is alive."""
+        """Return whether this is a live local session."""
         return session_id in self._replica.local
 
     def touch(self, session_id: int) -> bool:
-        """The session's client is alive; False if the session is not any more."""
+        """Renew the session's timeout. Return False if the session is no longer alive."""
         return self._replica.local.touch(session_id, self._replica.now_ms)
 
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
-        """Refuse a write, in its turn."""
+        """Queue the refusal of a write."""
         failure = NotReadOnlyError.code, b""
         refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, self._replica.now_ms, (), failure)
         self._unanswered.append(refused)
@@ -55,21 +56,21 @@ class ReadOnly(Idle):
     def propose_set(
         self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """Refuse a setData, in its turn."""
+        """Queue the refusal of a setData."""
         return self.propose_request(conversation, xid, Opcode.SET_DATA, Reader(data, start, stop))
 
     def propose_create(
         self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """Refuse a create or create2, in its turn."""
+        """Queue the refusal of a create or create2."""
         return self.propose_request(conversation, xid, opcode, Reader(data, start, stop))
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
-        """None: `clients.reads.sync` refuses it."""
+        """Return None, so that `clients.reads.sync` refuses the request."""
         return None
 
     def answer(self) -> None:
-        """Answer what was refused since the last call."""
+        """Reply to the writes that were refused since the last call."""
         while self._unanswered:
             unanswered, self._unanswered = self._unanswered, []
             for proposal in unanswered:
@@ -78,9 +79,9 @@ class ReadOnly(Idle):
                 answer_proposal(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
-        """Refuse: this asks for a session of the whole ensemble; local ones begin in `clients.connecting.connect`."""
+        """Refuse to create a global session. Local sessions are created by `clients.sessions.connect`."""
         conversation.end("this server is in read-only mode, and opens sessions with localSessionsEnabled=true only")
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-        """A session of before the mode may be alive: its client must look for a server that has a leader."""
+        """Close the connection. The global session may still be alive, so the client must try another server."""
         conversation.end("this server is in read-only mode, and cannot resume a global session")

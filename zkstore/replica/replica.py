@@ -1,16 +1,16 @@
-"""One server's replica of the state: the tree, what has been learned and awaits its commit, and its clients.
+"""One server's replica: the tree, the segments that await their commit, and the clients.
 
-What is the same on every server stands here; what differs is in `role`: the leader makes segments of
-what clients ask for, a learner forwards it and learns the segments. Either way they await their commit in one queue,
-and are applied, and answered, by the same code (`commit`).
+This module has the logic that all servers share, and `role` has what differs. The leader builds segments from clients'
+requests; a learner forwards the requests and receives the segments. Either way, segments wait in one queue, and the
+same code (`commit`) applies them and replies.
 
-    expect() or learn()    a segment, of which nothing has happened yet
-    commit_to(zxid)        a quorum has all up to there: apply it, watch events, answers
-    drop_after(zxid)       segments after that zxid will never be committed
-    settle()               after each event from outside: go on with what clients sent and what had to wait
+    add_pending() or learn()   queue a segment that is not committed yet
+    commit_to(zxid)            apply what a quorum has, fire watches and reply
+    drop_after(zxid)           discard segments that will never be committed
+    resume_clients()           after each outside event, continue with requests that had to wait
 
-The server sets `now_ms` (a clock that does not jump, for sessions and latencies) and `time_ms` (wall clock, for
-txns) before each turn, and calls `tick` now and then.
+Before each event, the server sets `now_ms` (monotonic, for sessions and latencies) and `time_ms` (wall clock, for
+txns). It also calls `tick` periodically.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ from zkstore.zab.membership import Membership
 
 _SIZE: Final = attrgetter("size")
 _DIGESTS_KEPT: Final = 1024
-_SERVING: Final = ConversationState.SERVING  # Python 3.11 is slow to find an enum's members.
+_SERVING: Final = ConversationState.SERVING  # Enum members are slow to look up in Python 3.11.
 
 
 class Replica(ReplicaState):
-    """One server's state, and what happens to it."""
+    """One server's replica of the state, and the operations that drive it."""
 
     __slots__ = (
         "_answers_early", "_commits", "_has_tree", "_idle_since_ms", "_recent", "_serve", "_serve_all", "_throttle",
@@ -64,7 +64,7 @@ class Replica(ReplicaState):
         last_crc: int,
         make_password: Callable[[], bytes],
     ) -> None:
-        """Start from a recovered tree, idle; `last_crc` is of the segment that it ends with, 0 if there is none."""
+        """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         super().__init__(tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, make_password=make_password)
         self._throttle = None if settings.requests is None else RequestThrottle(self, settings.requests)
         self._serve = requests.serve if self._throttle is None else self._throttle.serve
@@ -82,20 +82,20 @@ class Replica(ReplicaState):
     # --- roles ------------------------------------------------------------------------------------
 
     def lead(self, epoch: int = 0, ensemble: OtherServers = ALONE, members: Membership | None = None) -> Leading:
-        """All that was learned is committed: propose. `epoch` 0 and no members are those of a server alone."""
+        """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
         assert not self._pending, "a leader begins with what is committed"
         self._end_read_only()
         self.local.restart(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32
-        # An ensemble's leader tells its learners first, so that the writer seldom finds them behind.
+        # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
         self._answers_early = members is None
         self.role = leading = Leading(self, epoch, ensemble, reconfiguration)
         newcomers.go_on(self)
         return leading
 
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> Learning:
-        """In step with the leader of `epoch` at the other end of the link."""
+        """Become a learner that is in sync with the leader of `epoch` at the other end of `link`."""
         self._end_read_only()
         self.local.restart(self.now_ms)
         self.epoch_zxid = epoch << 32
@@ -105,18 +105,20 @@ class Replica(ReplicaState):
         return learning
 
     def look(self, reason: str, *, expects_leader: bool = False) -> None:
-        """Neither: end every conversation that has a session, and those that want one, too, unless this server soon
-        `expects_leader`. What was learned may yet be committed.
+        """Become idle, and close all connections that have a session. Pending segments may still be committed later.
 
-        A server in read-only mode stays in it: it has no leader, as before.
+        Connecting clients are closed too, unless `expects_leader` is set. A server in read-only mode stays in it.
         """
         if not self.role.is_read_only:
             newcomers.expect_leader(self, expects_leader or self.held is not None)
             self._serve_nobody(reason)
 
     def part(self, is_parting: bool) -> None:
-        """Whether this server is about to be in another ensemble: a client that asks for a session meanwhile waits, at
-        most a tick from the last call, so that it need not connect twice."""
+        """Set whether this server is about to switch to another ensemble.
+
+        Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
+        twice.
+        """
         newcomers.part(self, is_parting)
 
     def _serve_nobody(self, reason: str) -> None:
@@ -140,7 +142,7 @@ class Replica(ReplicaState):
         self.tracker = SessionTracker(self.settings.tick_ms)
 
     def rely_on_tree(self, has_tree: bool) -> None:
-        """Whether the tree may be read. The server empties it where the leader's tree does not fit beside it."""
+        """Set whether the tree may be read. The server empties it if the leader's snapshot does not fit beside it."""
         self._has_tree = has_tree
         if not has_tree:
             self._end_read_only()
@@ -150,7 +152,7 @@ class Replica(ReplicaState):
             self._serve_nobody("read-only mode ends")
 
     def tick(self) -> None:
-        """Do what is due by `now_ms`."""
+        """Run the timers that are due at `now_ms`."""
         self.role.tick()
         newcomers.give_up(self)
         self.mirrors.tick()
@@ -165,23 +167,23 @@ class Replica(ReplicaState):
                 self.notice(f"no leader for {idle_ms} ms: read-only mode begins")
 
     def postpone(self, by_ms: int) -> None:
-        """The server itself stood still for so long and heard nobody: sessions get this much longer."""
+        """Extend all sessions by `by_ms`, because the server was paused that long and could not receive pings."""
         self.tracker.postpone(by_ms)
         self.local.tracker.postpone(by_ms)
 
     # --- clients ----------------------------------------------------------------------------------
 
     def converse(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> Conversation:
-        """A client has connected from `peer`. Its connection takes `fixed_bytes` of memory while it is idle."""
+        """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
         conversation = Conversation(peer, self.ready, self.leave, self.time_ms, self.memory, fixed_bytes)
         self.conversations[conversation] = None
         self.memory.enter(conversation)
         return conversation
 
     def receive(self, conversation: Conversation, data: bytes) -> None:
-        """Take what a client sent; b"" to go on with what was left while the conversation was blocked.
+        """Process a client's bytes. Pass b"" to continue with buffered input after backpressure ends.
 
-        Raises nothing: a client's fault ends the conversation, with the reason in `end_reason`.
+        This does not raise. A protocol error ends the connection, and sets its `end_reason`.
         """
         if self._serve_all is None or self.outstanding_bytes > self.outstanding_bytes_max:
             requests.receive(self, conversation, data, self._serve)
@@ -189,7 +191,7 @@ class Replica(ReplicaState):
             self._serve_all(self, ((conversation, data),), self._receive)
 
     def receive_all(self, arrivals: Iterable[tuple[Conversation, bytes]]) -> None:
-        """`receive` for several clients. Most have their session and no bytes left over, and go straight to `serve`."""
+        """Like `receive`, for several clients. Those with a session and no buffered input go straight to `serve`."""
         if self._serve_all is not None and self.outstanding_bytes <= self.outstanding_bytes_max:
             self._serve_all(self, arrivals, self._receive)
             return
@@ -207,16 +209,18 @@ class Replica(ReplicaState):
         requests.receive(self, conversation, data, self._serve)
 
     def is_blocked(self, conversation: Conversation) -> bool:
-        """Whether a client's bytes should stay in the socket until answers have gone out."""
+        """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
         return requests.is_blocked(self, conversation)
 
     def settle(self) -> None:
-        """Something has happened: let in requests that waited for others, and go on with what clients sent after their
-        ConnectRequest. To be called after each event that is no client's."""
+        """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.
+
+        Call this after every event that did not come from a client.
+        """
         if self._throttle is not None:
             self._throttle.advance()
         if self.stalled and self.outstanding_bytes <= self.outstanding_bytes_max:
-            self.ready.update(self.stalled)  # The socket's owner sees that they may go on.
+            self.ready.update(self.stalled)  # The network layer will see that they can continue.
             self.stalled.clear()
         while self.joined:
             conversation, _ = self.joined.popitem()
@@ -226,9 +230,9 @@ class Replica(ReplicaState):
     # --- segments ---------------------------------------------------------------------------------
 
     def learn(self, segment: Segment, claims: tuple[Claim, ...] = ()) -> list[Txn]:
-        """A segment from the leader, or from the log: it follows what was learned before; gives its txns.
+        """Queue the next segment from the leader or from the log, and return its txns.
 
-        Raises InvariantError and DamageError where it does not, or cannot be understood.
+        Raises InvariantError if it does not follow the previous segment, or DamageError if it cannot be decoded.
         """
         if (segment.prev_zxid, segment.prev_crc) != (self.learned_zxid, self.learned_crc):
             raise InvariantError(
@@ -238,13 +242,13 @@ class Replica(ReplicaState):
                 f" {self.learned_zxid:#x}, crc {self.learned_crc:08x}",
             )
         txns = segments.txns(segment)
-        if self.role.is_serving:  # What it catches up with is older.
+        if self.role.is_serving:  # Segments received while catching up are old, and would distort the latency.
             self.figures.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
         self.expect(segment, self.role.claim(txns, claims))
         return txns
 
     def drop_after(self, zxid: int) -> None:
-        """What was learned after `zxid`, the end of a segment, was never committed."""
+        """Discard the uncommitted segments after `zxid`, which must be the end of a segment."""
         if zxid < self.tree.zxid:
             raise InvariantError("I14", self.tree.zxid, f"committed, and to be cut off at {zxid:#x}")
         while self._pending and self._pending[-1][0].last_zxid > zxid:
@@ -253,7 +257,7 @@ class Replica(ReplicaState):
         self._end_at_last()
 
     def replace(self, tree: Tree, crc: int) -> None:
-        """Another tree takes the place of all that is here: a snapshot, which ends with a segment of that CRC."""
+        """Replace all state with a snapshot's tree. `crc` is that of the last segment in it."""
         self._end_read_only()
         assert not self.role.is_serving, "the tree is replaced under clients' feet"
         self._pending.clear()
@@ -261,16 +265,16 @@ class Replica(ReplicaState):
         self._set_tree(tree, crc)
 
     def commit_to(self, zxid: int) -> None:
-        """Everything up to `zxid`, which ends a segment, is on a quorum's disks: apply it and answer.
+        """Apply all segments up to `zxid`, which a quorum has on disk, and reply to their clients.
 
-        Raises InvariantError where the digest that a segment names is not this tree's.
+        `zxid` must be the end of a segment. Raises InvariantError if a segment's digest differs from this tree's.
         """
         tree, pending, syncs, recent = self.tree, self._pending, self.syncs, self._recent
         commits, witness, mirrors = self._commits, self.witness, self.mirrors
         while pending and pending[0][0].last_zxid <= zxid:
             segment, proposals = pending[0]
             while recent[0][0] < segment.digest_zxid and len(recent) > 1:
-                recent.popleft()  # Segments name later and later ends.
+                recent.popleft()  # `digest_zxid` never decreases, so older digests are no longer needed.
             if recent[0][0] == segment.digest_zxid and recent[0][1] != segment.digest:
                 text = f"the tree's digest is {recent[0][1]:016x}, the leader's was {segment.digest:016x}"
                 raise InvariantError("I15", segment.digest_zxid, text)
@@ -290,7 +294,7 @@ class Replica(ReplicaState):
                     if witness is None:
                         commits.commit(proposal, number)
                     else:
-                        txn = cast("Txn", proposal.txn)  # Bare fields are made by leaders only.
+                        txn = cast("Txn", proposal.txn)  # Only a leader's fast paths make plain tuples.
                         witness.before(txn)
                         commits.commit(proposal, number)
                         witness.after(number, txn)
@@ -301,7 +305,8 @@ class Replica(ReplicaState):
             else:
                 commits.commit_all(proposals, segment.first_zxid)
             if len(self.ready) == 1 and self._answers_early and self.send_early is not None:
-                self.send_early()  # The client need not wait for the rest. Several would keep the server busy anyway.
+                # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
+                self.send_early()
             if self.role.is_serving:
                 self.figures.note_committed(
                     len(proposals),

@@ -1,12 +1,12 @@
-"""What a server is in its ensemble, as its replica and its clients see it: one of these roles.
+"""The interface between a replica and its role in the ensemble. There are four roles:
 
-    leading    `leading.leader`     writes become proposals here; sessions' time is kept here
-    learning   `learning`           writes go to the leader, and are answered when they come back as txns
-    idle       `Idle`               no quorum, or not in step with it yet: nobody is served
-    read-only  `read_only`          the same for a while, where that is allowed: only reads are served
+    leader      `leading.leader`   proposes writes and expires sessions
+    learner     `learning`         forwards writes to the leader, and replies when their txns come back
+    idle        `Idle`             has no quorum or is not in sync yet, and serves nobody
+    read-only   `read_only`        has been idle for a while, and serves only reads, if that is enabled
 
-A conversation asks its replica's role and does not care which it is. A change of role ends all conversations, because
-what they had under way has an end that this server does not know.
+The request path calls the role without knowing which one it is. A change of role closes all connections, because this
+server cannot know the outcome of their outstanding requests.
 """
 
 from __future__ import annotations
@@ -25,89 +25,86 @@ from zkstore.wire.versions import FIRST
 from zkstore.zab.membership import Membership
 
 Claim = tuple[int, int, int, bytes]
-"""As in `wire.messages.Propose`: index in the segment, ticket, error code, the answer's body where it failed."""
+"""Links a txn to a forwarded request (`wire.messages.Propose`): index in the segment, ticket, error code and body."""
 
 UNKNOWN_TXN: Final = ErrorTxn(ERROR, 0, 0, 0, 0)
-"""In place of a txn that the leader has yet to make."""
+"""A placeholder for a txn that the leader has not built yet."""
 
 
 class OtherServers(Protocol):
-    """What a role asks of the other servers."""
+    """A role's interface to the rest of the ensemble."""
 
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message on a link."""
 
     def confirm(self) -> int:
-        """Have a quorum confirm that this server leads; the ticket that `Leading.confirmed` will get, in order.
+        """Ask a quorum to confirm this leader, and return a ticket. `Leading.on_confirmed` receives tickets in order.
 
-        0 where no other server could lead, so that there is nothing to confirm.
+        Return 0 if no other server could be the leader, so that no check is needed.
         """
 
     def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
-        """Whether a quorum of these members is in step with this leader, so that they could go on without others.
-
-        Those `without` do not count.
-        """
+        """Return whether a quorum of `members` is in sync with this leader, not counting those in `without`."""
 
     def in_step(self) -> set[int]:
-        """The ids of the learners that are in step with this leader; their word counts if they are voters."""
+        """Return the ids of the learners that are in sync with this leader, so that their acks count if they vote."""
 
     def away(self) -> set[int]:
-        """The ids of members that are not in step with this leader, or have not said what they speak."""
+        """Return the ids of the members that are out of sync, or have not announced their versions."""
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
-        """The version that the ensemble could go over to now; its present one where there is none.
+        """Return the version that the ensemble could switch to now, or else its current version.
 
-        If it `goes_back`, all are taken to want to.
+        With `goes_back`, assume that all members want a downgrade.
         """
 
     def go_over_alone(self, version: int) -> bool:
-        """Have a server that has no members write this version; False where that cannot be."""
+        """Switch a standalone server to this format version. Return False if that is not possible."""
 
     def wanted_members(self) -> Membership | None:
-        """Those that this server's lines name, if the same lines are a quorum's of the present members; else None."""
+        """Return the membership in this server's configuration, if it is new and a quorum has the same, or else None."""
 
     def is_moving(self) -> bool:
-        """Whether the ensemble has yet to agree on where its servers are, because all of them have moved."""
+        """Return whether all servers have new addresses that the ensemble has not committed yet."""
 
 
 class Alone:
-    """The `OtherServers` of an ensemble of one: there are none."""
+    """The `OtherServers` of a standalone server, which has no peers."""
 
     def relay(self, link: int, message: LinkMessage) -> None:
-        """Raise AssertionError: a server alone has no links."""
+        """Raise AssertionError: a standalone server has no links."""
         raise AssertionError(f"{message!r} on link {link}, but there is no other server")
 
     def confirm(self) -> int:
-        """0: no other server could lead."""
+        """Return 0: no other server could be the leader."""
         return 0
 
     def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
-        """False: no other server is in step with this one."""
+        """Return False: no other server is in sync with this one."""
         return False
 
     def in_step(self) -> set[int]:
-        """No ids: there are no learners."""
+        """Return no ids: there are no learners."""
         return set()
 
     def away(self) -> set[int]:
-        """No ids: there are no members."""
+        """Return no ids: there are no other members."""
         return set()
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
-        """The first version: there are no members to agree on another."""
+        """Return the first version: there are no members to agree on another."""
         return FIRST
 
     def go_over_alone(self, version: int) -> bool:
-        """True: nothing keeps it where it is."""
+        """Return True: nothing prevents the switch."""
         return True
 
     def wanted_members(self) -> Membership | None:
-        """None: a server alone has no members."""
+        """Return None: a standalone server has no membership."""
         return None
 
     def is_moving(self) -> bool:
-        """False: no other server has to find this one."""
+        """Return False: there are no peers that need this server's address."""
         return False
 
 
@@ -115,88 +112,87 @@ ALONE: Final = Alone()
 
 
 class Role(Protocol):
-    """What conversations, and the replica's clock, ask of a role.
+    """The operations that depend on whether a server is the leader, a learner, or neither.
 
-    A write's `Proposal` is to wait in the conversation until it is answered.
+    The caller queues a write's `Proposal` on the connection, where it stays until the reply is sent.
     """
 
     @property
     def is_serving(self) -> bool:
-        """Whether clients may have sessions here."""
+        """Whether clients can have sessions on this server."""
 
     @property
     def is_read_only(self) -> bool:
-        """Whether only clients that ask for no more than reads are served."""
+        """Whether the server is in read-only mode."""
 
     @property
     def outstanding_count(self) -> int:
-        """Clients' writes that have not been applied."""
+        """The number of clients' writes that are in flight."""
 
     @property
     def open_count(self) -> int:
-        """Writes that are in no segment yet."""
+        """The number of writes that are not yet in a segment."""
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether connections that have a write under way should not be read (globalOutstandingLimit)."""
+        """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
 
     def has_session(self, session_id: int) -> bool:
-        """Whether the session is alive."""
+        """Return whether the session is alive."""
 
     def touch(self, session_id: int) -> bool:
-        """The session's client is alive; False if the session is not any more."""
+        """Renew the session's timeout. Return False if the session is no longer alive."""
 
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
-        """Have any write proposed."""
+        """Submit any write request."""
 
     def propose_set(
         self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """A setData whose body is data[start:stop]. `path_length` was read at `start`, and is not checked yet."""
+        """Submit a setData whose body is data[start:stop]. `path_length` was read at `start`, and is not validated."""
 
     def propose_create(
         self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """A create or create2, given as in `propose_set`."""
+        """Submit a create or create2. The arguments are as for `propose_set`."""
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
-        """A sync: what it has to wait for in the conversation, None for nothing."""
+        """Start a sync. Return the entry to queue on the connection, or None if it need not wait."""
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
-        """A client asks for a new session; `clients.connecting.admit` follows, or the conversation's end."""
+        """Create a session. This leads to `clients.sessions.admit`, or closes the connection."""
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-        """A client asks for its session back; `clients.connecting.admit` follows, or `refuse`."""
+        """Resume a session. This leads to `clients.sessions.admit` or `refuse`, or closes the connection."""
 
     def identified(self, conversation: Conversation) -> None:
-        """A client has got its session, or has proved an identity."""
+        """Called when a client has obtained its session or a new identity."""
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
-        """The txn that creates a session has been applied."""
+        """Called when a createSession txn has been applied."""
 
     def session_closed(self, session_id: int) -> None:
-        """The txn that ends a session has been applied."""
+        """Called when a closeSession txn has been applied."""
 
     def config_applied(self) -> None:
-        """A txn that changes the members has been applied."""
+        """Called when a reconfig txn has been applied."""
 
     def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
-        """The proposals of a segment that was learned: for each txn the one that waits for it, or one without a
-        client."""
+        """Return a proposal for each txn of a received segment: the one that waits for it, or one without a client."""
 
     def tick(self) -> None:
-        """Do what is due by the replica's `now_ms`."""
+        """Run the timers that are due at the replica's `now_ms`."""
 
 
 def unclaimed(txns: Iterable[Txn]) -> list[Proposal]:
-    """Proposals of txns that no client of this server waits for."""
+    """Return proposals for txns that no client of this server is waiting for."""
     return [Proposal(txn, None, 0, 0, 0) for txn in txns]
 
 
 class Idle:
-    """Neither leading nor in step with a leader: there are no sessions here, and no writes.
+    """The role of a server that is neither the leader nor in sync with one. It serves no sessions.
 
-    `reason` is what clients' connections are ended with, in the log.
+    `reason` is logged when a client's connection is closed.
     """
 
     is_serving = False
@@ -209,11 +205,11 @@ class Idle:
         self.reason = reason
 
     def has_session(self, session_id: int) -> bool:
-        """No session is alive here."""
+        """Return False: an idle server has no live sessions."""
         return False
 
     def touch(self, session_id: int) -> bool:
-        """No session is alive here."""
+        """Return False: an idle server has no live sessions."""
         return False
 
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
@@ -236,28 +232,28 @@ class Idle:
         return AssertionError("a request, but no conversation has a session in a server without a leader")
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
-        """The client must look for another server."""
+        """Close the connection, so that the client tries another server."""
         conversation.end(f"no sessions are served: {self.reason}")
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-        """The client must look for another server; its session may well be alive there."""
+        """Close the connection, so that the client tries another server, where its session may be alive."""
         conversation.end(f"no sessions are served: {self.reason}")
 
     def identified(self, conversation: Conversation) -> None:
-        """Nothing to do: no write of this client can reach the log."""
+        """Do nothing: this client cannot write."""
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
-        """Nothing to do: the leader keeps the session's time."""
+        """Do nothing: the leader tracks session timeouts."""
 
     def session_closed(self, session_id: int) -> None:
-        """Nothing to do: the leader keeps the session's time."""
+        """Do nothing: the leader tracks session timeouts."""
 
     def config_applied(self) -> None:
-        """Nothing to do: nobody waits for a reconfiguration."""
+        """Do nothing: no reconfig is pending here."""
 
     def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
-        """Proposals that no client waits for."""
+        """Return proposals without clients."""
         return unclaimed(txns)
 
     def tick(self) -> None:
-        """Nothing to do: this role keeps no session's time."""
+        """Do nothing: this role has no timers."""

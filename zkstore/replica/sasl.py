@@ -1,11 +1,11 @@
-"""How clients log in by SASL, and the server's side of DIGEST-MD5 (RFC 2831), by which they prove a user by password.
+"""SASL logins, and the server side of DIGEST-MD5 (RFC 2831), for which there is no maintained library.
 
-One exchange has two steps: the first token asks for the challenge, then the client's response proves that it knows the
-password, and what it is answered proves that we do. No library in good repair has the server's side.
+An exchange has two steps. The client's first token requests the challenge. Its response then proves that it knows the
+password, and the server's reply proves that the server knows it too.
 
-Not served: protection of what follows (qop auth-int and auth-conf, which no client of ZooKeeper asks for) and
-re-authentication (a nonce is good for one response). The id to act as (authzid) is hashed and otherwise left aside, as
-in Apache's server: a client acts as the user that it has proved.
+Integrity and confidentiality protection (qop auth-int and auth-conf) are not supported; no ZooKeeper client requests
+them. Neither is re-authentication, so a nonce is valid for one response. As in Apache's server, the authorization id
+(authzid) is hashed but otherwise ignored: a client acts as the user that it authenticated as.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.wire.digest_md5 import DIGEST_URI, REALM, directives, proof_of, secrets_of
 
-_RESPONSE_BYTES_MAX: Final = 4096  # RFC 2831: a response must be shorter
+_RESPONSE_BYTES_MAX: Final = 4096  # RFC 2831 requires a response to be shorter than this.
 _NOBODYS_PASSWORD: Final = "nobody"
 
 
 _KERBEROS_TOKEN: Final = b"\x60"
-"""How every first token of GSSAPI begins (RFC 2743); that of DIGEST-MD5 is empty."""
+"""The first byte of every initial GSSAPI token (RFC 2743). The initial token of DIGEST-MD5 is empty."""
 
 
 class SaslLogIn(Protocol):
-    """One attempt, by whatever mechanism.
+    """One login attempt, by any mechanism.
 
     Attributes:
-        user: the one that the client has proved to be; None until then.
+        user: the authenticated user, or None until the login has succeeded.
     """
 
     user: str | None
 
     def step(self, token: bytes) -> bytes | None:
-        """What to answer to the client's token. Raises AuthFailedError, after which it is of no more use."""
+        """Return the response to the client's token. After AuthFailedError, the object must not be used again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +46,10 @@ class SaslSettings:
     """The users that can log in by SASL, and their rights.
 
     Attributes:
-        passwords: by user.
-        super_users: users that pass every ACL.
-        admits_failed: a client that fails may go on without an identity.
-        by_kerberos: begins a log-in by a ticket instead of a password; None where there are no such.
+        passwords: each user's password.
+        super_users: the users that pass every ACL check.
+        admits_failed: whether a client whose login fails may continue without an identity.
+        by_kerberos: starts a Kerberos login, or is None if Kerberos is not configured.
     """
 
     passwords: Mapping[str, str] = field(repr=False)
@@ -58,13 +58,13 @@ class SaslSettings:
     by_kerberos: Callable[[], SaslLogIn] | None = None
 
     def begin(self, token: bytes, nonce: str) -> SaslLogIn:
-        """A log-in of the mechanism that the client's first token is of; `nonce` is as for Exchange."""
+        """Start a login with the mechanism that the first token indicates. See `DigestMd5Login` for `nonce`."""
         if self.by_kerberos is not None and token.startswith(_KERBEROS_TOKEN):
             return self.by_kerberos()
         return Exchange(self.passwords, nonce)
 
     def identities_of(self, user: str, password: str) -> list[Identity]:
-        """The identity behind a password that is given openly, as over HTTP. Raises AuthFailedError."""
+        """Check a plain password, as sent over HTTP, and return the user's identities. Raises AuthFailedError."""
         known = self.passwords.get(user)
         if not hmac.compare_digest((known or "").encode(), password.encode()) or known is None:
             raise AuthFailedError
@@ -72,12 +72,12 @@ class SaslSettings:
 
 
 class Exchange:
-    """A log-in by password; see SaslLogIn."""
+    """A `SaslLogin` by DIGEST-MD5."""
 
     __slots__ = ("_asked", "_nonce", "_passwords", "user")
 
     def __init__(self, passwords: Mapping[str, str], nonce: str) -> None:
-        """`nonce` is fresh randomness, in letters and digits."""
+        """`nonce` must be a fresh random string of letters and digits."""
         self._passwords = passwords
         self._nonce = nonce
         self._asked = False
@@ -85,7 +85,7 @@ class Exchange:
 
     def step(self, token: bytes) -> bytes:
         """Take the client's next token, and return the server's."""
-        if not self._asked:  # What the first token says plays no part, as in Apache's server.
+        if not self._asked:  # The first token's contents are ignored, as in Apache's server.
             self._asked = True
             return f'realm="{REALM}",nonce="{self._nonce}",charset=utf-8,algorithm=md5-sess'.encode()
         if self.user is not None or len(token) >= _RESPONSE_BYTES_MAX:
@@ -93,7 +93,7 @@ class Exchange:
         return b"rspauth=" + self._verify(directives(token))
 
     def _verify(self, fields: Mapping[bytes, bytes]) -> bytes:
-        """Compare with what the user's password gives; return the proof that the server knows it, too."""
+        """Verify the client's response, and return the proof that the server also knows the password."""
         user = _text(fields.get(b"username", b""))
         fits = (
             fields.get(b"realm") == REALM.encode()
@@ -105,7 +105,7 @@ class Exchange:
         )
         if not fits:
             raise AuthFailedError
-        # An unknown user costs as much time as a known one.
+        # Do the same work for an unknown user, so that timing does not reveal which users exist.
         password = self._passwords.get(user, _NOBODYS_PASSWORD)
         for secret in secrets_of(user, REALM, password):
             proof = proof_of(secret, b"AUTHENTICATE:", fields)

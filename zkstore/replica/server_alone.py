@@ -1,4 +1,4 @@
-"""A server alone, as a member of an ensemble of one: it agrees with itself, without a network."""
+"""Builds a standalone server as an ensemble of one, which reaches consensus without a network."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ from zkstore.zab.settings import DurableState, PeerSettings
 
 
 class Unread:
-    """The history of a server alone, as its peer sees it: nobody ever learns from it, so only its end counts."""
+    """The segment history that a standalone server gives its peer. No learner reads it, so only its end matters."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
 
     @property
     def start(self) -> Point:
-        """Where the tree is: no segments are kept for other servers."""
+        """The tree's position, because no segments are kept for other servers."""
         return self._replica.tree.zxid, self._replica.applied_crc
 
     @property
     def end(self) -> Point:
-        """What is on a disk of its own is committed at once."""
+        """The same as `start`, because a segment is committed as soon as it is on the local disk."""
         return self.start
 
     def end_at_or_before(self, zxid: int) -> Point | None:
-        """The end, if it is not after `zxid`."""
+        """Return the end, or None if that is after `zxid`."""
         return self.end if self.end[0] <= zxid else None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """No segments: no other server learns from this one."""
+        """Return no segments."""
         return []
 
 
@@ -47,10 +47,10 @@ def alone(
     ensemble_id: bytes | None = None,
     version: int = versions.FIRST,
 ) -> StateMachine:
-    """A server alone, which holds all that its log does: an ensemble of one, without a network.
+    """Return the state machine of a standalone server. `replica` must have applied its whole log.
 
-    It needs no epochs, unless its data knows some: from other servers, or because the zxids of epoch 0 have run out.
-    `version` is the one that its data directory has gone over to.
+    The epochs are 0 unless the data came from an ensemble, or the zxids of epoch 0 have run out. `version` is the data
+    directory's format version.
     """
     settings = PeerSettings(
         replica.settings.server_id, replica.make_password(), tick_ms=replica.settings.tick_ms, is_alone=True

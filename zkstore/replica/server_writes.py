@@ -1,6 +1,6 @@
-"""Writes that a server makes itself, as the user super: they go to the leader, as its clients' do.
+"""Writes that a server makes on its own behalf, as the super user. They go through the leader like any other.
 
-They get no answer. The caller checks the tree after a while to see whether the write took place.
+They get no reply. The caller checks the tree later to see whether the write took place.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from zkstore.replica.replica import Replica
 
 
 def write(replica: Replica, opcode: int, body: bytes) -> None:
-    """Ask for one write. It is lost where nobody leads."""
+    """Submit one write. It is dropped if there is no leader."""
     role = replica.role
     if isinstance(role, Leading):
         role.propose_own(opcode, body)
@@ -22,6 +22,6 @@ def write(replica: Replica, opcode: int, body: bytes) -> None:
 
 
 def fill(replica: Replica) -> None:
-    """Have a txn follow the newest, where this server leads."""
+    """If this server is the leader, make sure that another txn follows the latest one."""
     if isinstance(replica.role, Leading):
         replica.role.fill()

@@ -1,4 +1,4 @@
-"""A replica's settings; none of them changes while the server runs."""
+"""A replica's settings. They are fixed while the server runs."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from zkstore.replica.sasl import SaslSettings
 
 @dataclass(frozen=True, slots=True)
 class RequestLimits:
-    """How much the server takes on at once; what is 0 or False is no limit.
+    """The limits of the request throttle. A value of 0 or False disables a limit.
 
     Attributes:
-        under_way_max: while so many writes are under way, requests wait in the queue.
-        wait_ms_max: a request that has waited longer is answered by -127, and not carried out.
-        drops_stale: one that has waited longer than its session's timeout ends its connection instead.
+        in_flight_max: requests are queued while this many writes are in flight.
+        wait_ms_max: a request that has waited longer fails with ThrottledOpError.
+        drops_stale: whether a request that has waited longer than its session timeout closes its connection instead.
     """
 
     under_way_max: int
@@ -29,25 +29,28 @@ class RequestLimits:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaSettings:
-    """The settings of the state machine; every duration is in milliseconds.
+    """The settings of the state machine. All durations are in milliseconds.
 
     Attributes:
-        x509_super_user: the subject of a certificate that passes every ACL.
-        digest_algorithm: by hashlib's name; it has made `super_digest` and those in ACLs, too.
-        acl_schemes: those that ACLs may name besides `world` and `auth`; without digest nobody can log in by it.
-            With `ensemble` among them clients may say which of `ensemble_names` they look for; none there is any.
-        demanded_schemes: a client must have proved an identity of one of them before anything else; empty demands none.
-        sasl: None where nobody can log in by it.
-        any_sasl_user: the id that stands in ACLs for everybody who has logged in by SASL.
-        requests: None where they do not wait for each other.
-        reconfig_enabled: clients may change the members of the ensemble; `standalone_enabled`: but for the last two.
-        refuses_early: writes that an ACL forbids are refused where they come in (`early_refusal`).
-        read_only_mode: without a leader, serve reads to clients that ask for no more, in local sessions.
-        local_sessions: new sessions are known to this server alone. With `local_sessions_upgrading` one is made
-            known to all before it creates an ephemeral; without, it cannot.
-        go_over_ms: for so long all members must have been able to speak a later version before the ensemble does.
-        given_up_zxids: between these two lie those that clients may have seen before a backup was restored.
-        compiled: the compiled passes (`quick`) are used if they are built.
+        x509_super_user: the certificate subject that passes every ACL check.
+        digest_algorithm: the hashlib name of the algorithm for `super_digest` and for the digests in ACLs.
+        acl_schemes: the schemes that ACLs may use besides `world` and `auth`. Without `digest`, digest logins fail.
+        With `ensemble`, clients may state which ensemble they expect.
+        ensemble_names: the names that match this ensemble. If it is empty, any name does.
+        required_schemes: a client must authenticate by one of these before any request. If it is empty, none has to.
+        sasl: the SASL settings, or None if SASL is disabled.
+        any_sasl_user: the ACL id that matches every client authenticated by SASL.
+        requests: the limits of the request throttle, or None if it is disabled.
+        reconfig_enabled: whether clients may change the membership.
+        standalone_enabled: whether a reconfig must leave at least two voters.
+        eager_acl_check: whether the receiving server rejects unauthorized writes (`clients.eager_acl_check`).
+        read_only_mode: whether a server without a leader serves reads, in local sessions.
+        local_sessions: whether new sessions are local to this server.
+        local_sessions_upgrading: whether a local session becomes global when it creates an ephemeral znode. Otherwise
+        that create fails.
+        go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
+        given_up_zxids: the exclusive bounds of the zxids that clients may have seen before a backup was restored.
+        compiled: whether to use the C extension (`quick`) if it is built.
     """
 
     server_id: int = 1
@@ -83,6 +86,6 @@ class ReplicaSettings:
     compiled: bool = True
 
     def lets_in(self, identities: Iterable[Identity]) -> bool:
-        """Whether a client with exactly these identities is served at all."""
+        """Return whether a client with these identities satisfies `required_schemes`."""
         demanded = self.demanded_schemes
         return not demanded or any(identity.scheme in demanded for identity in identities)

@@ -1,7 +1,6 @@
-"""What all parts of a replica share: the tree, the clients, the clocks, and the segments that await their commit.
+"""The state that all parts of a replica share: the tree, the clients, the clocks and the uncommitted segments.
 
-Whatever serves clients or takes a role is given this state. It reads and changes it, and knows nothing of the `Replica`
-above, which says when.
+The request path and the roles read and modify this state. They do not know the `Replica` subclass that drives them.
 """
 
 from __future__ import annotations
@@ -38,72 +37,72 @@ _NOTICES_MAX: Final = 20
 
 
 class Audit(Protocol):
-    """Where writes are told of, applied or refused."""
+    """The audit log's callback for completed writes, whether they succeeded or failed."""
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
-        """These have come to their end; they `has_failed` all, or each as it says."""
+        """Log these proposals. With `has_failed` all of them failed; otherwise each carries its own result."""
 
 
 class Witness(Protocol):
-    """Looks on while txns are applied, one by one.
+    """A hook that is called before and after each txn is applied.
 
     Attributes:
-        digests: (zxid, digest) by another implementation's rules, in place of `ReplicaState.digests`.
+        digests: (zxid, digest) pairs by another implementation's algorithm, which replace `ReplicaState.digests`.
     """
 
     digests: deque[tuple[int, int]]
 
     def before(self, txn: Txn) -> None:
-        """This one is about to be applied."""
+        """Called before the txn is applied."""
 
     def after(self, zxid: int, txn: Txn) -> None:
-        """Called once the txn has been applied."""
+        """Called after the txn has been applied."""
 
 
 class ReplicaState:
-    """One server's state, and the clients that talk to it.
+    """One server's state, including its clients.
 
     Attributes:
-        tree: what is committed; reads see this and nothing else.
-        passes: the compiled ones, which do the plain part of a batch; None where Python does it all.
-        role: what this server is in its ensemble; what a client's write does is up to it.
-        outstanding: the tree as it will be once what the leader has proposed is applied; empty elsewhere.
-        outstanding_bytes: clients' writes that are under way from this server.
-        outstanding_bytes_max: beyond it clients have to wait. The server lowers it where memory is small.
-        stalled: conversations whose next write waits for that reason, in order.
-        memory: what the connections hold, and may.
-        learned_zxid, learned_crc: where what has been learned or proposed ends; the tree, where nothing is under way.
-        applied_crc: of the last segment applied.
-        arrivals: long requests that are on their way.
-        pending_count: txns that await their commit.
-        epoch_zxid: where the present leader's epoch begins; all that was committed in earlier ones is in the tree.
-        newcomers, newcomers_until_ms: clients that have no session yet, and how long they may wait for a leader; see
-            `clients.newcomers`.
-        held: those of them that wait because this server is about to be in another ensemble; None while it is not.
-        next_session_id, make_password: for the next session.
-        listings: children's names as they are answered.
-        watches: which client watches which path.
+        tree: the committed tree, which is all that reads see.
+        extension: the C extension, or None if it is not used.
+        role: this server's role in the ensemble, which handles writes.
+        outstanding: the changes that the leader has proposed but not applied. It is empty on other servers.
+        outstanding_bytes: the size of this server's writes in flight.
+        outstanding_bytes_max: above this, clients have to wait. The server lowers it if it has little memory.
+        stalled: the connections whose next write is waiting for that reason, in order.
+        memory: accounts for the connections' memory.
+        learned_zxid, learned_crc: the end of the last segment that was received or proposed.
+        applied_crc: the CRC of the last segment that was applied.
+        long_requests: the large requests that are still arriving.
+        pending_count: the number of txns that await their commit.
+        epoch_zxid: the start of the current leader's epoch. All txns committed in earlier epochs are in the tree.
+        pending_connections, hold_until_ms: the clients that wait for a session, and how long they may wait for a leader
+        (`clients.pending_connections`).
+        held_for_switch: those that wait because the server is switching ensembles, or None if it is not.
+        next_session_id, make_password: supply the id and password of the next session.
+        children_cache: encoded getChildren responses.
+        watches: which connection watches which path.
         mirrors: the streams of clients that keep a copy of a subtree.
-        syncs: of clients here, that wait for something.
-        tracker: live sessions and when they expire; on the leader only.
-        local: sessions that only this server knows.
-        joined: conversations that have their session, and may have sent something after their ConnectRequest.
-        attached: session id to the conversation that has it here.
-        ready: conversations with bytes to send or to be closed, in order; the server empties it, and never replaces it.
-        conversations: all that have not ended, in order of arrival.
-        remember: answers a request for history, now or later; set by a server that offers it.
-        words: the four-letter words, set by the server.
-        audit: is told of all writes that have come to their end; set by a server that keeps such a log.
-        send_early: sends what is in `ready` and does nothing else, in the midst of a commit; set by the server.
-        digests: (zxid, digest of the tree), the newest last; every 128 txns or so, at the ends of segments.
-        witness: is shown each txn, before and after it is applied; None where nobody looks, which is quicker.
-        notices: what the server should log; it empties the list.
-        is_memory_tight: set by the server, when it is at the limit of its memory and when it is not any more.
-        refuses_growth: creates and new data get an error, on the leader; see `leading.memory_limit`.
-        reserve_bytes: what small writes may take all the same; see `leading.reserve`. The server sets it.
+        syncs: the pending syncs of this server's clients.
+        tracker: the live global sessions and their deadlines. Only the leader fills it.
+        local_sessions: the sessions that only this server knows.
+        just_connected: connections that have just got their session, and may have requests buffered.
+        by_session: maps a session id to its connection on this server.
+        ready: the connections that have output or must be closed, in order. The server empties it in place.
+        connections: all connections that have not ended, in order of arrival.
+        read_history: serves a history request, now or later. The server sets it if history is enabled.
+        words: the handlers of the four-letter words. The server sets them.
+        audit: receives all completed writes. The server sets it if the audit log is enabled.
+        send_early: sends the output of `ready` during a commit, and does nothing else. The server sets it.
+        digests: (zxid, tree digest) pairs, oldest first, taken at a segment's end about every 128 txns.
+        apply_hook: is called around each txn, or None, which allows the fast commit path.
+        notices: messages for the server to log. The server empties the list.
+        is_memory_tight: whether the server is at its memory limit. The server sets it.
+        refuses_growth: whether the leader refuses writes that grow the tree (`leading.memory_limit`).
+        reserve_bytes: the memory that small writes may still use then (`leading.reserve`). The server sets it.
     """
 
-    __slots__ = (  # more attributes than a dictionary of instances shares: 0.7 us of a segment
+    __slots__ = (  # There are too many attributes for a key-sharing instance dict, so slots are faster.
         "_digest_due_zxid",
         "_pending",
         "applied_crc",
@@ -162,7 +161,7 @@ class ReplicaState:
         last_crc: int,
         make_password: Callable[[], bytes],
     ) -> None:
-        """Start from a recovered tree, idle; `last_crc` is of the segment that it ends with, 0 if there is none."""
+        """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         self.settings = settings
         self.passes = quick.passes if settings.compiled else None
         self.now_ms = now_ms
@@ -212,22 +211,22 @@ class ReplicaState:
         self._keep_digest()
 
     def notice(self, text: str) -> None:
-        """A message for the operator; the server logs it. Bounded: more is dropped."""
+        """Queue a message for the server's log. It is dropped if too many are queued."""
         if len(self.notices) < _NOTICES_MAX:
             self.notices.append(text)
 
     @property
     def has_outstanding(self) -> bool:
-        """Whether anything is under way."""
+        """Whether any proposal or segment awaits its commit."""
         return bool(self.role.open_count or self._pending)
 
     @property
     def pending_bytes(self) -> int:
-        """The length of the segments that await their commit."""
+        """The total size of the segments that await their commit."""
         return sum(len(segment.data) for segment, _ in self._pending)
 
     def allows(self, acl: tuple[Acl, ...], permission: int, identities: tuple[Identity, ...]) -> bool:
-        """Whether one of the identities has one of the permissions."""
+        """Return whether the ACL grants one of the permissions to one of the identities."""
         return (
             acl is OPEN_ACL
             or self.settings.skip_acl
@@ -235,11 +234,11 @@ class ReplicaState:
         )
 
     def make_nonce(self) -> str:
-        """Something that nobody can guess, in letters and digits."""
+        """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
 
     def leave(self, conversation: Conversation) -> None:
-        """A conversation has ended; its session lives on until it expires."""
+        """Remove a connection that has ended. Its session lives on until it expires."""
         self.conversations.pop(conversation, None)
         self.figures.sent += conversation.sent
         self.watches.drop(conversation)
@@ -252,20 +251,20 @@ class ReplicaState:
             del self.attached[conversation.session_id]
 
     def touch(self, session_id: int) -> bool:
-        """The session's client is alive; False if the session is not any more."""
+        """Renew the session's timeout. Return False if the session is no longer alive."""
         return self.role.touch(session_id)
 
     # --- segments ---------------------------------------------------------------------------------
 
     def expect(self, segment: Segment, proposals: list[Proposal]) -> None:
-        """A segment of the role's own making follows what was learned before."""
+        """Queue the next segment, with its proposals, to await its commit."""
         self._pending.append((segment, proposals))
         self.pending_count += len(proposals)
         self.learned_zxid = segment.last_zxid
         self.learned_crc = segment.crc
 
     def forget_pending(self) -> list[Proposal]:
-        """Nothing that awaits its commit will ever have it: the proposals, in order."""
+        """Discard all uncommitted segments, and return their proposals in order."""
         lost = [proposal for _, proposals in self._pending for proposal in proposals]
         self._pending.clear()
         self.pending_count = 0
@@ -280,6 +279,6 @@ class ReplicaState:
             self.learned_zxid, self.learned_crc = self.tree.zxid, self.applied_crc
 
     def _keep_digest(self) -> None:
-        """Keep a digest now and then, so that people can compare servers (the word `hash`)."""
+        """Save the tree's digest, so that operators can compare servers with the four-letter word `hash`."""
         self.digests.append((self.tree.zxid, self.tree.digest))
         self._digest_due_zxid = (self.tree.zxid // _DIGEST_EVERY_TXNS + 1) * _DIGEST_EVERY_TXNS

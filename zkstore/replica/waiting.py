@@ -1,6 +1,6 @@
-"""The states of a conversation, and what can wait in it besides writes: reads and syncs.
+"""The states of a client connection, and the entries besides writes that can wait in its queue.
 
-Answers come in the order of requests, so whatever is asked after a write of the same connection waits for it.
+Replies are sent in request order, so a request that follows a write on the same connection has to wait for it.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import Final, NamedTuple, Protocol
 from zkstore.model.acl import Identity
 
 UNKNOWN_ZXID: Final = 1 << 63
-"""The zxid of a sync that the leader has not answered yet: larger than any real one."""
+"""The zxid of a sync that the leader has not replied to yet. It is larger than any real zxid."""
 
 
 class ConversationState(IntEnum):
-    """Where in its life a conversation is; see `conversation`."""
+    """The stages of a client connection. The module `connection` describes them."""
 
     GREETING = 0
     JOINING = 1
@@ -29,9 +29,9 @@ class ConversationState(IntEnum):
 
 
 class Deferred(NamedTuple):
-    """A read that waits for this connection's writes, with the identities that it was asked under.
+    """A read that is queued behind its connection's writes, with the identities that the client had when it sent it.
 
-    `answer_bytes`: about how long its answer will be.
+    Its last field is the estimated size of the reply.
     """
 
     xid: int
@@ -43,11 +43,10 @@ class Deferred(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class PendingSync:
-    """A sync: it is answered once all up to `zxid` is applied, and a quorum has confirmed the leader since it was
-    asked.
+    """A sync that waits until `zxid` is applied, and a quorum has confirmed the leader since the request.
 
-    A later proposal of the same leader confirms that, too, when it is committed: a quorum has accepted it. `tell` gives
-    the client its answer.
+    The commit of a later proposal from the same leader also confirms it, because a quorum has accepted that. `on_done`
+    sends the reply.
     """
 
     zxid: int
@@ -63,8 +62,7 @@ class PendingSync:
 
 
 class Lookup(Protocol):
-    """A request that is answered from files, elsewhere; its connection's next request is read after that. See
-    `clients.history_request`."""
+    """A request that the server serves from files. It blocks its connection; see `clients.history_request`."""
 
     xid: int
     body: bytes
@@ -72,17 +70,17 @@ class Lookup(Protocol):
 
     @property
     def is_wanted(self) -> bool:
-        """Whether the client still waits for the answer."""
+        """Whether the client is still waiting for the reply."""
 
     def reassure(self) -> None:
-        """It takes its time: the session lives on, and the client hears something."""
+        """Touch the session and send a ping reply, so that neither side times out during a slow request."""
 
     def answer(self, code: int, body: bytes) -> None:
-        """The answer; no matter if the client has gone."""
+        """Send the reply. Do nothing if the client has disconnected."""
 
 
 class Waiting(Protocol):
-    """What waits as a sync does: a `PendingSync`, or a client's return to its session."""
+    """An operation that waits like a sync: a `PendingSync`, or the revalidation of a session."""
 
     zxid: int
     is_confirmed: bool
@@ -93,10 +91,10 @@ class Waiting(Protocol):
 
 
 class Syncs:
-    """The syncs of one server's clients, and what else waits so, in the order in which they came, that of their zxids.
+    """The queue of one server's pending syncs and similar operations, in order of arrival, which is also zxid order.
 
     Attributes:
-        waiting: those that have not been answered, and some that were answered before their turn.
+        waiting: the incomplete entries, and some that were completed out of turn.
     """
 
     __slots__ = ("waiting",)
@@ -105,18 +103,18 @@ class Syncs:
         self.waiting: deque[Waiting] = deque()
 
     def answer_due(self, zxid: int) -> None:
-        """Answer those that have nothing left to wait for once all up to `zxid` is applied."""
+        """Complete the confirmed entries that wait for nothing after `zxid`, which has been applied."""
         waiting = self.waiting
         while waiting and (waiting[0].is_answered or (waiting[0].is_confirmed and waiting[0].zxid <= zxid)):
             waiting.popleft().answer()
 
     def answer_before(self, zxid: int) -> None:
-        """Answer those that txn `zxid`, proposed after them and committed, leaves nothing to wait for."""
+        """Complete the entries that precede txn `zxid`. Its commit also confirms the leader for them."""
         waiting = self.waiting
         while waiting and (waiting[0].is_answered or waiting[0].zxid < zxid):
             waiting.popleft().answer()
 
     def release(self) -> None:
-        """Answer all: what they waited for is lost."""
+        """Complete all entries, because the proposals that they waited for were lost."""
         while self.waiting:
             self.waiting.popleft().answer()

@@ -1,7 +1,14 @@
-"""The clients' side of the state machine: bytes to requests, and requests to answers.
+"""The client-facing half of the state machine: it parses requests and sends replies.
 
-Read in this order: `requests`, where bytes come in; `greeting`, the first of them, with `connecting`, which grants
-sessions, and `identification`; `reads`, all that changes nothing; `answers`, in their order; `early_refusal`, of writes
-that an ACL forbids; `history_request`, which waits for files; `request_throttle`, for servers that let requests in
-singly.
+requests              the entry point for a client's bytes
+handshake             the ConnectRequest, four-letter words and mandatory login
+sessions              creates and resumes sessions
+pending_connections   holds connecting clients during a leader election
+authentication        auth packets, SASL and certificates
+reads                 the requests that do not change the tree
+replies               keeps replies in request order
+events                decides which clients receive a watch event
+eager_acl_check       rejects forbidden writes before they reach the leader
+history_request       requests that have to read files
+request_throttle      limits the number of requests in flight
 """

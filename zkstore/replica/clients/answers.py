@@ -1,7 +1,7 @@
-"""Answers in the order of requests: what waited in a conversation goes out when its turn has come.
+"""Sends replies in request order, by working through each connection's queue.
 
-When a write has been applied and answered, the reads after it are answered before the next txn is applied: so they see
-exactly what they should.
+After a write is applied and replied to, the reads queued behind it are served before the next txn is applied. So they
+see that write, and none of the client's later ones.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ _ENDED: Final = ConversationState.ENDED
 _COPIED_BYTES_MAX: Final = 1 << 13
 
 TOO_LATE: Final = 1 << 32
-"""In the place of an opcode, where no client can put it: a request that is throttled and not carried out."""
+"""A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
 
 
 def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, body: Reader) -> None:
-    """What changes nothing: from the tree as it is."""
+    """Serve a request that does not change the tree, and send the reply."""
     zxid = replica.tree.zxid
     read = READS.get(opcode)
-    if read is None and opcode == _CLOSE_SESSION:  # of a session that only this server knows
+    if read is None and opcode == _CLOSE_SESSION:  # Only a local session is closed without a txn.
         conversation.answer(xid, zxid, 0, b"")
         conversation.end(None)
         return
@@ -74,7 +74,7 @@ def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opc
 def answer_proposal(
     replica: ReplicaState, conversation: Conversation, proposal: Proposal, zxid: int, code: int, body: bytes
 ) -> None:
-    """A write of this conversation has been applied: answer it, and the reads that waited for it."""
+    """Reply to a write that has been applied, and then to the reads that were queued behind it."""
     if conversation.state is _ENDED:
         return
     first = conversation.waiting.popleft()
@@ -82,12 +82,13 @@ def answer_proposal(
     now_ms = replica.now_ms
     _note_update(replica, conversation, zxid, now_ms, now_ms - proposal.started_ms)
     conversation.put(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
-    if conversation.waiting and type(conversation.waiting[0]) is not Proposal:  # or long parents would count at once
+    # Call this only if needed: it settles the tree, which would defeat `model.late_counts`.
+    if conversation.waiting and type(conversation.waiting[0]) is not Proposal:
         answer_deferred(replica, conversation)
 
 
 def _note_update(replica: ReplicaState, conversation: Conversation, zxid: int, now_ms: int, latency_ms: int) -> None:
-    """A write is answered: count it, for the four-letter words."""
+    """Update the statistics of the four-letter words for one completed write."""
     conversation.last_zxid = zxid
     conversation.last_response_ms = now_ms
     conversation.last_latency_ms = latency_ms
@@ -98,7 +99,7 @@ def _note_update(replica: ReplicaState, conversation: Conversation, zxid: int, n
 
 
 def answer_sync(replica: ReplicaState, conversation: Conversation, sync: PendingSync) -> None:
-    """Answer a sync: nothing is left to wait for."""
+    """Reply to a sync that has nothing left to wait for."""
     if conversation.state is _ENDED or sync.is_answered:
         return
     sync.is_answered = True
@@ -110,13 +111,13 @@ def answer_sync(replica: ReplicaState, conversation: Conversation, sync: Pending
 
 
 def answer_syncs(replica: ReplicaState, conversation: Conversation) -> None:
-    """Answer the next syncs, which have nothing left to wait for."""
+    """Reply to all syncs at the head of the queue. They must have nothing left to wait for."""
     while conversation.waiting and isinstance(conversation.waiting[0], PendingSync):
         answer_sync(replica, conversation, conversation.waiting[0])
 
 
 def defer(replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, body: bytes) -> None:
-    """Put a read in line: this connection has writes under way. The inner loop does it by itself for a getData."""
+    """Queue a read behind this connection's outstanding writes. `requests.serve` inlines this for getData."""
     answer_bytes = 0
     if opcode in _LISTINGS:
         answer_bytes = _listing_bytes(replica, body[4:-1])
@@ -138,7 +139,7 @@ def _multi_read_bytes(replica: ReplicaState, body: bytes) -> int:
     try:
         ops = MultiRequest.decode(Reader(body), Opcode.MULTI_READ).ops
     except (RequestError, TruncatedRecordError):
-        return 0  # Its answer is an error.
+        return 0  # The reply will be an error, which is short.
     size, written = 0, written_bytes(replica)
     for opcode, request in ops:
         path = request.path or b""
@@ -150,12 +151,12 @@ def _multi_read_bytes(replica: ReplicaState, body: bytes) -> int:
 
 
 def written_bytes(replica: ReplicaState) -> int:
-    """How long the writes under way are on average; a read after them may return what they wrote."""
+    """Return the average size of the outstanding writes. A read queued behind them may return that much."""
     return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
 
 
 def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
-    """Answer the reads that are next, for the writes they waited for are."""
+    """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting, tree = conversation.waiting, replica.tree
     tree.settle()
     while waiting and type(deferred := waiting[0]) is Deferred:
@@ -175,7 +176,7 @@ def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
             now, conversation.identities = conversation.identities, identities
             answer_read(replica, conversation, xid, opcode, Reader(body))
             conversation.identities = now
-            if now is not identities and opcode in _SETTING_WATCHES:  # A log-in has overtaken the request.
+            if now is not identities and opcode in _SETTING_WATCHES:  # A later login has overtaken this request.
                 events.release(replica, conversation)
         if waiting and conversation.out_bytes > conversation.unsent_bytes_max:
             conversation.demand_reading()

@@ -1,7 +1,7 @@
-"""Grants a client a new session or its old one, or sends it away. Local sessions begin here, too.
+"""Handles a ConnectRequest: creates a session, resumes one, or refuses the client.
 
-Where all servers are to know of the session, its role asks for it (`Role.open_session`, `Role.reclaim_session`), and
-`admit` or `refuse` follows, perhaps later.
+Local sessions are handled here. A global session is requested through the server's role (`Role.open_session`,
+`Role.resume_session`), and `admit` or `refuse` is called when the outcome is known.
 """
 
 from __future__ import annotations
@@ -19,16 +19,19 @@ from zkstore.wire.jute import buffer
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest, ConnectResponse
 
-_EXPIRIES_PER_TICK: Final = 500  # so that thousands of sessions that end at once do not stop everybody else
-_ABANDONED_MAX: Final = 8_192  # local sessions beyond the number of connections, while memory is tight
+_EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
+_ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
 NO_MEMORY: Final = "the server has no memory for another session"
 CREATION: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
-"""The body of a forwarded request for a new session: its timeout in ms, and its password."""
+"""The body of a forwarded createSession: the timeout in ms, and the password."""
 
 
 def connect(replica: ReplicaState, conversation: Conversation, request: ConnectRequest) -> None:
-    """A ConnectRequest; the checks come in ZooKeeper's order. Unlike there, a session's client stays connected when
-    another asks for the session without its password: ids are no secret, as each ephemeral's Stat has its owner's."""
+    """Process a ConnectRequest. The checks run in ZooKeeper's order.
+
+    Unlike in ZooKeeper, a request with the wrong password does not disconnect the session's client. Session ids are not
+    secret, because the Stat of every ephemeral znode contains its owner's.
+    """
     settings = replica.settings
     replica.figures.note_connect(conversation, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
     if not settings.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
@@ -60,13 +63,13 @@ def connect(replica: ReplicaState, conversation: Conversation, request: ConnectR
 
 
 def _password(replica: ReplicaState, session_id: int) -> bytes | None:
-    """What this server knows it to be; None while the txn that creates the session is on its way here."""
+    """Return the session's password, or None if it is unknown here, as it is until createSession has been applied."""
     session = replica.tree.sessions.get(session_id)
     return replica.local.password(session_id) if session is None else session.password
 
 
 def new_id(replica: ReplicaState) -> int:
-    """A session id that this server has not given out, nor any other, for it names the server."""
+    """Return an unused session id. It contains the server id, so no other server can issue it."""
     session_id = replica.next_session_id
     while session_id in replica.tree.sessions or session_id in replica.local or session_id == 0:
         session_id += 1
@@ -75,15 +78,18 @@ def new_id(replica: ReplicaState) -> int:
 
 
 def pack_creation(timeout_ms: int, password: bytes) -> bytes:
-    """The body of a forwarded request for a new session."""
+    """Encode the body of a forwarded createSession."""
     return CREATION.pack(timeout_ms, password)
 
 
 def admit(replica: ReplicaState, conversation: Conversation, session_id: int, timeout_ms: int, password: bytes) -> None:
-    """The session, new or come back, is this conversation's: tell the client. What it sent meanwhile comes next."""
+    """Attach a new or resumed session to the connection, and send the ConnectResponse.
+
+    Requests that arrived in the meantime are processed next.
+    """
     replica.newcomers.pop(conversation, None)
     previous = replica.attached.get(session_id)
-    if previous is not None:  # Both have waited for the leader's word, and `connect` knew of neither.
+    if previous is not None:  # Two connections waited for the leader at once, so `connect` could not close the first.
         previous.end(None)
     replica.attached[session_id] = conversation
     conversation.session_id = session_id
@@ -99,7 +105,7 @@ def admit(replica: ReplicaState, conversation: Conversation, session_id: int, ti
 
 
 def refuse(replica: ReplicaState, conversation: Conversation) -> None:
-    """The session is gone, or the password is not its: tell the client, then close."""
+    """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
     _respond(replica, conversation, ConnectResponse(0, 0, 0, bytes(limits.PASSWORD_BYTES), False))
     conversation.end(None)
 
@@ -109,7 +115,7 @@ def _respond(replica: ReplicaState, conversation: Conversation, response: Connec
     conversation.put(buffer(response._replace(read_only=read_only).encode()))
 
 
-# --- sessions that only this server knows -----------------------------------------------------------
+# --- local sessions ---------------------------------------------------------------------------------
 
 
 def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: int) -> None:
@@ -123,7 +129,7 @@ def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: i
 
 
 def _reclaim_local(replica: ReplicaState, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-    """A client has come back for one of these sessions: it is let in, if the password is right."""
+    """Resume a local session if the password is correct, and refuse the client otherwise."""
     password = replica.local.password(request.session_id)
     if password is None or request.password != password:
         refuse(replica, conversation)
@@ -134,7 +140,7 @@ def _reclaim_local(replica: ReplicaState, conversation: Conversation, request: C
 
 
 def expire_local(replica: ReplicaState) -> None:
-    """End those that were silent for too long, some at a time."""
+    """Expire a bounded number of local sessions that have timed out."""
     for session_id in replica.local.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
         replica.figures.sessions_expired += 1
         replica.local.forget(session_id)

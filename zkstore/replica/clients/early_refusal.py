@@ -1,8 +1,8 @@
-"""Writes that their client may not make, refused where they come in and unknown to the leader (enableEagerACLCheck).
+"""Rejects unauthorized writes on the receiving server, without involving the leader (enableEagerACLCheck).
 
-Checked is what Apache's server checks: create, delete, setData and setACL, against the ACLs as they are committed here,
-and the ACL that the request brings. What is wrong in any other way is the leader's to say. So is all that a client asks
-for while it has writes under way: those may be what allows it.
+Like Apache's server, this checks create, delete, setData and setACL against the locally committed ACLs, and validates
+the ACL in the request. All other errors are left to the leader. The check is skipped while the client has outstanding
+writes, because these may grant the permission.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, Se
 def refuse(
     replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> bool:
-    """Whether the request whose body is data[start:stop] was refused, and answered: it costs no txn."""
+    """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
     try:
         code = _fault(replica, conversation, opcode, Reader(data, start, stop))
     except (RequestError, TruncatedRecordError):
@@ -37,7 +37,7 @@ def refuse(
 
 
 def _fault(replica: ReplicaState, conversation: Conversation, opcode: int, body: Reader) -> int:
-    """The error's code, or 0. Raises RequestError and TruncatedRecordError for what the leader is to judge."""
+    """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
     brought = None
     if opcode in (Opcode.CREATE, Opcode.CREATE2):
         create = CreateRequest.decode(body)

@@ -1,9 +1,9 @@
-"""Which clients hear of a change: the one check for events as they happen and for those that a client has missed.
+"""The ACL check for watch events, both live ones and those that a client missed while disconnected.
 
-An event goes to a connection that may read the znode. From any other it is withheld. The one-shot watch that it spends
-still counts for checkWatches and removeWatches: otherwise their answers would tell when a closed znode changed. If the
-connection later proves an identity that may read the znode, it gets the event then. So a client loses nothing when it
-sets its watches again before it logs in.
+An event is sent only to connections that may read the znode, and is withheld from the others. The one-shot watch that
+it consumed still exists for checkWatches and removeWatches; otherwise their replies would reveal when an unreadable
+znode changed. If the connection later authenticates as an identity that may read the znode, it receives the event then.
+So a client that restores its watches before it logs in loses nothing.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ _NO_ZXID: Final = -1
 
 
 def hears(replica: ReplicaState, conversation: Conversation, acl: tuple[Acl, ...]) -> bool:
-    """Whether the connection is told of a znode with this ACL."""
+    """Return whether the connection may receive events for a znode with this ACL."""
     return replica.allows(acl, acls.READ, conversation.identities)
 
 
 def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tuple[Acl, ...]) -> None:
-    """An event is about to spend the one-shot watches at `path`: keep it for the clients that will not be told."""
+    """Keep an event for the watchers that may not receive it. Call this before the event consumes their watches."""
     for kind in _SPENT[event_type]:
         for watcher in replica.watches.one_shot_watchers(path, kind):
             if not hears(replica, watcher, acl):
@@ -41,10 +41,10 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
 
 
 def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: EventType, path: bytes) -> None:
-    """Tell or withhold an event that happened while the client was away.
+    """Send or withhold an event that happened while the client was disconnected.
 
-    A znode that is gone has no ACL. Everybody is told of it, so that a client that waits for a lock wakes up. This
-    says no more than `exists` does: a path that never had a znode gets the same event.
+    A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
+    This reveals no more than `exists` does, because a path that never existed gets the same event.
     """
     acl = OPEN_ACL if event_type == EventType.NODE_DELETED else replica.tree.acl(path)
     if hears(replica, conversation, acl):
@@ -58,7 +58,7 @@ def _keep(
     conversation: Conversation, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
 ) -> None:
     if conversation.state is ConversationState.ENDED:
-        return  # It was closed just now, to make room for another one.
+        return  # It has just been closed to free memory for another connection.
     forget(conversation, key)
     conversation.withheld[key] = event_type, acl
     conversation.withheld_bytes += (size := _weight_bytes(key[1], acl))
@@ -73,14 +73,14 @@ def forget(conversation: Conversation, key: tuple[WatchKind, bytes]) -> None:
 
 
 def _weight_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
-    """The ACL counts, because the znode may get another one."""
+    """Estimate a withheld event's memory. The ACL is included, because the event may outlive the znode's copy."""
     return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 
 
 def release(replica: ReplicaState, conversation: Conversation) -> None:
-    """The connection has a new identity: tell it the withheld events that it may hear now."""
+    """Send the withheld events that the connection may receive now that it has a new identity."""
     withheld = conversation.withheld
-    due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted serves the watches of data and of children.
+    due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted event serves both a data watch and a child watch.
     for (kind, path), (event_type, acl) in list(withheld.items()):
         if hears(replica, conversation, acl):
             forget(conversation, (kind, path))
@@ -90,6 +90,6 @@ def release(replica: ReplicaState, conversation: Conversation) -> None:
 
 
 def withheld_watches(conversation: Conversation, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:
-    """The keys in `Conversation.withheld` that a checkWatches or removeWatches of this kind means."""
+    """Return the keys of `ClientConnection.withheld` that match a checkWatches or removeWatches of this kind."""
     meant = [(each, path) for each in (WatchKind.DATA, WatchKind.CHILDREN) if kind in (each, WatchKind.ANY)]
     return [key for key in meant if key in conversation.withheld]

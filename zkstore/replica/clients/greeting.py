@@ -1,4 +1,4 @@
-"""Before a client is served: its first bytes, and the identity that a server may demand of it."""
+"""The start of a client connection: the handshake, and the login that a server may require before any request."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _TLS_HELLO: Final = 0x1603
 
 LOGINS: Final = (int(Opcode.AUTH), int(Opcode.SASL))
 LOGIN_AT: Final = 11
-"""Where the last byte of the first frame's opcode is."""
+"""The offset of the lowest byte of the first frame's opcode."""
 
 
 def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
-    """Take a four-letter word or a ConnectRequest; what follows it waits in the conversation. Raises ProtocolError."""
+    """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
     if len(data) < 4:
         conversation.inbox = data
         return
@@ -35,7 +35,7 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         _count(replica, conversation)
         answer = replica.words[word](conversation, data[4:])
         if answer is None:
-            conversation.inbox = data  # stmk has an argument, and it is not here yet.
+            conversation.inbox = data  # stmk takes an argument, which has not arrived yet.
             return
         conversation.put(answer)
         conversation.end(None)
@@ -54,8 +54,10 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
 
 
 def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
-    """Take auth and sasl packets; what follows them waits in the conversation. Any other request is the client's last
-    one. Raises ProtocolError."""
+    """Process auth and sasl packets until the client is logged in, and keep any further bytes in `inbox`.
+
+    Any other request closes the connection. Raises ProtocolError.
+    """
     if not replica.role.has_session(conversation.session_id):
         return
     while len(data) >= INT32.size:
@@ -89,8 +91,7 @@ def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
 
 
 def are_logins(data: bytes) -> bool:
-    """Whether there is nothing but auth and sasl packets in it. They do not count as the session's being used, as
-    little as in Apache's server."""
+    """Return whether `data` has only auth and sasl packets. As in ZooKeeper, these do not keep a session alive."""
     at = 0
     while at + LOGIN_AT < len(data):
         (length,) = unpack_int32(data, at)
@@ -102,7 +103,7 @@ def are_logins(data: bytes) -> bool:
 
 
 def _longest(replica: ReplicaState) -> int:
-    """A client that has not identified itself yet has no need of long frames."""
+    """Return the frame limit before login. Such a client needs no long frames, whatever jute.maxbuffer allows."""
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 
@@ -113,7 +114,7 @@ def _count(replica: ReplicaState, conversation: Conversation) -> None:
 
 
 def frame_length_complaint(length: int, frame_bytes_max: int) -> str:
-    """What is wrong with a frame of this length, which is none that a client may send."""
+    """Return the error message for an invalid frame length."""
     if length >> 16 == _TLS_HELLO:
         return "the client speaks TLS, and this port does not (secureClientPort does)"
     if length < 0 or length > 1 << 28:

@@ -1,7 +1,7 @@
-"""A request for history in a conversation: it waits for its turn, and then for files that are read elsewhere.
+"""A client's history request. It waits for its turn on the connection, and then for the server to read files.
 
-Nothing is looked at that the client sends after it, until it is answered: so nothing ever waits for it, and a
-write's answer cannot come before it. Meanwhile pings cannot be answered; `reassure` does it unasked.
+The connection's later requests are not read until the reply is sent, so nothing queues behind it and no reply overtakes
+it. That includes pings, so `keep_alive` sends unsolicited ping replies in the meantime.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from zkstore.wire.opcodes import XID_PING
 
 
 class Recall:
-    """One request for history. `body` is its record; `identities` are those that it was asked under."""
+    """One history request. `body` is its record, and `identities` are those that the client had when it was read."""
 
     __slots__ = ("body", "conversation", "identities", "replica", "xid")
 
@@ -27,22 +27,22 @@ class Recall:
 
     @property
     def is_wanted(self) -> bool:
-        """Whether the client still waits for the answer."""
+        """Whether the client is still waiting for the reply."""
         waiting = self.conversation.waiting
         return self.conversation.state is not ConversationState.ENDED and bool(waiting) and waiting[0] is self
 
     def begin(self) -> None:
-        """Ask: all earlier requests of the connection are answered."""
+        """Hand the request to the server. All earlier requests of the connection have been replied to."""
         assert self.replica.remember is not None, "this server does not answer requests for history"
         self.replica.remember(self)
 
     def reassure(self) -> None:
-        """It takes its time: the session lives on, and the client hears something."""
+        """Touch the session and send a ping reply, so that neither side times out during a slow request."""
         if self.is_wanted and self.replica.touch(self.conversation.session_id):
             self.conversation.answer(XID_PING, self.replica.tree.zxid, 0, b"")
 
     def answer(self, code: int, body: bytes) -> None:
-        """Send the answer, and let the conversation go on; harmless if that has ended."""
+        """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""
         if self.is_wanted:
             self.conversation.waiting.popleft()
             self.conversation.deferred_bytes -= len(self.body)
@@ -50,7 +50,7 @@ class Recall:
 
 
 def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes) -> None:
-    """Put a request in line; nothing more is read of the connection until it is answered."""
+    """Queue a history request, and pause the connection until it is replied to."""
     recall = Recall(replica, conversation, xid, body)
     conversation.waiting.append(recall)
     conversation.deferred_bytes += len(body)
@@ -60,5 +60,5 @@ def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes
 
 
 def is_under_way(conversation: Conversation) -> bool:
-    """Whether the conversation waits for history."""
+    """Return whether the connection is waiting for a history request."""
     return bool(conversation.waiting) and type(conversation.waiting[-1]) is Recall

@@ -1,7 +1,7 @@
-"""How a client proves who it is: auth packets, SASL exchanges, certificates; and whether that is enough to be served.
+"""Client authentication by auth packets, SASL and TLS certificates.
 
-Each of these adds identities to the conversation, which keeps them to its end; reads, writes and watches ask for them.
-Callers over HTTP prove theirs by `prove` and `prove_certificate`, too, so one set of bounds holds for every way in.
+Each method adds identities to the connection, which keeps them until it closes. ACL checks of reads, writes and watches
+use them. HTTP callers are authenticated by the `verify_*` functions too, so the same limits apply everywhere.
 """
 
 from __future__ import annotations
@@ -23,30 +23,30 @@ from zkstore.wire.jute import Reader
 from zkstore.wire.messages import identities_bytes
 from zkstore.wire.records import AuthPacket, SaslPacket
 
-# --- what a credential proves, by whichever way it came ---------------------------------------------
+# --- credentials, from any interface -----------------------------------------------------------------
 
 
 def prove(settings: ReplicaSettings, scheme: str, credential: bytes | None, peer: Identity) -> Sequence[Identity]:
-    """The identities that a credential of scheme digest or ip proves for a caller at `peer`. Raises AuthFailedError."""
+    """Return the identities that a digest or ip credential gives a caller at `peer`. Raises AuthFailedError."""
     if scheme == "digest" and "digest" not in settings.acl_schemes:
         raise AuthFailedError
     return _bounded(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
 
 
 def prove_sasl_user(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
-    """The identities of a SASL user that gives its password openly, as over HTTP. Raises AuthFailedError."""
+    """Return the identities of a SASL user that sends a plain password, as over HTTP. Raises AuthFailedError."""
     if settings.sasl is None:
         raise AuthFailedError
     return _bounded(settings.sasl.identities_of(user, password))
 
 
 def prove_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
-    """The identities that a trusted certificate (DER) proves. Raises ProtocolError and IdentityLimitError."""
+    """Return the identities of a trusted certificate (DER). Raises ProtocolError or IdentityLimitError."""
     return _bounded(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
 
 
 def _bounded(identities: Sequence[Identity]) -> Sequence[Identity]:
-    """Raises IdentityLimitError for what the leader would not take: identities go there with each write."""
+    """Raise IdentityLimitError if the identities exceed what the leader accepts with a forwarded write."""
     longest = max((len(identity.id) for identity in identities), default=0)
     if longest > limits.PEER_TEXT_BYTES_MAX:
         raise IdentityLimitError(f"an identity has {longest} characters; the limit is {limits.PEER_TEXT_BYTES_MAX}")
@@ -59,10 +59,11 @@ def _bounded(identities: Sequence[Identity]) -> Sequence[Identity]:
 
 
 def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
-    """An auth packet; one that fails is the last of its connection."""
+    """Process an auth packet. A failure closes the connection."""
     packet = AuthPacket.decode(body)
     if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in conversation.identities):
-        conversation.answer(xid, 0, 0, b"")  # The certificate has proved it; what the packet says plays no part.
+        # The certificate has already been verified, so the packet's contents are ignored.
+        conversation.answer(xid, 0, 0, b"")
         return
     settings = replica.settings
     if packet.scheme == "ensemble" and "ensemble" in settings.acl_schemes:
@@ -77,30 +78,30 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
         conversation.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
     conversation.answer(xid, 0, 0, b"")
-    events.release(replica, conversation)  # after the answer, which some clients expect as the very next frame
+    events.release(replica, conversation)  # This follows the reply, which some clients expect as the very next frame.
 
 
 def _compare_ensemble(replica: ReplicaState, conversation: Conversation, xid: int, name: bytes) -> None:
-    """A client says which ensemble it means to talk to. This proves nothing; it may have come to the wrong one."""
+    """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
     names = replica.settings.ensemble_names
     is_compared = bool(name and names)
     is_wrong = is_compared and name.decode("utf-8", "replace") not in names
     replica.figures.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
     if is_wrong:
-        # An answer would keep it from the others.
+        # Close without a reply, which would stop the client from trying other servers.
         conversation.end(f"the client looks for an ensemble named {quoted(name)}")
         return
     conversation.answer(xid, 0, 0, b"")
 
 
 def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
-    """One step of a SASL exchange. A null token tells the client that it is not logged in."""
+    """Process one step of a SASL exchange. A null token tells the client that it is not logged in."""
     token = SaslPacket.decode(body).token
     if token is None:
         raise ProtocolError("a sasl packet without a token")
     settings = replica.settings.sasl
-    if settings is None:  # The connection goes on without an identity.
-        if conversation.sasl is not None:  # kazoo would answer each null token with the next request, for ever.
+    if settings is None:  # The connection continues without a SASL identity.
+        if conversation.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client went on with a declined sasl log-in: this server has no SASL users")
         conversation.sasl = Exchange({}, replica.make_nonce())
         conversation.answer(xid, 0, 0, SaslPacket(None).encode())
@@ -129,7 +130,7 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
 
 
 def recognise(replica: ReplicaState, conversation: Conversation, certificate: bytes) -> None:
-    """The client has shown a certificate (DER) that is trusted. Raises ProtocolError if it is unreadable."""
+    """Add the identities of a trusted client certificate (DER). Raise ProtocolError if it is unusable."""
     try:
         identify(replica, conversation, prove_certificate(replica.settings, certificate))
     except IdentityLimitError as error:
@@ -137,7 +138,7 @@ def recognise(replica: ReplicaState, conversation: Conversation, certificate: by
 
 
 def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable[Identity]) -> None:
-    """Add identities that the client has proved; it keeps those it had. Raises IdentityLimitError, and adds none."""
+    """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
     conversation.identities = tuple(_bounded(list(dict.fromkeys([*conversation.identities, *proved]))))
     conversation.identities_bytes = identities_bytes(conversation.identities)
     replica.role.identified(conversation)
@@ -150,5 +151,5 @@ def _outcome(error: AuthFailedError) -> str:
 
 
 def has_proved_enough(replica: ReplicaState, conversation: Conversation) -> bool:
-    """Whether the client has proved an identity of a scheme that the server demands."""
+    """Return whether the client satisfies the server's authentication requirement, if there is one."""
     return conversation.is_vouched_for or replica.settings.lets_in(conversation.identities)

@@ -1,12 +1,12 @@
-"""Clients that ask for a session, or for their own back, until they have it.
+"""Holds connecting clients while the server briefly has no leader.
 
-When a leader is lost, the others have a new one after some tenths of a second. A client that is turned away meanwhile
-tries the next server, and that may be the lost one: a leader that hangs, or whose machine does, still takes
-connections, and keeps a client for a third of its session's timeout. So a client that connects to a server that is
-about to have a leader again waits here. After a tick there may be no quorum to be had, and the client had better look
-elsewhere.
+After a leader is lost, an election takes a few tenths of a second. A client that is turned away during that time tries
+the next server, which may be the lost leader. A hung process or machine still accepts connections, and ties the client
+up for a third of its session timeout. So a server that expects a new leader soon keeps the client waiting instead.
+After one tick it gives up: there may be no quorum, and the client should try another server.
 
-The same holds while a server parts with its ensemble: a session that began before would have to be begun anew.
+Clients are also held while a server switches to another ensemble, because a session created before the switch would
+have to be established again.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from zkstore.wire.records import ConnectRequest
 
 
 def are_held(replica: ReplicaState) -> bool:
-    """Whether this server has just lost its leader, or is about to, and expects another."""
+    """Return whether connecting clients should wait, because a new leader is expected soon."""
     is_between = replica.held is not None or not replica.role.is_serving
     return is_between and replica.now_ms < replica.newcomers_until_ms
 
 
 def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
-    """The role ends; it is likely that there is another soon unless this server itself is the reason."""
+    """Set how long clients may wait after the current role ends. A leader is likely unless this server is at fault."""
     if not is_likely:
         replica.newcomers_until_ms = replica.now_ms
     elif replica.role.is_serving:
@@ -33,7 +33,7 @@ def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
 
 
 def part(replica: ReplicaState, is_parting: bool) -> None:
-    """This server is about to be in another ensemble, or still is; or, after all, it is not."""
+    """Start or extend holding clients for a switch to another ensemble, or stop if it was called off."""
     if is_parting:
         replica.held = replica.held or {}
         replica.newcomers_until_ms = replica.now_ms + replica.settings.tick_ms
@@ -42,7 +42,7 @@ def part(replica: ReplicaState, is_parting: bool) -> None:
 
 
 def _let_in(replica: ReplicaState) -> None:
-    """The clients that were held; the others have asked this leader already."""
+    """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
     held, replica.held = replica.held or {}, None
     for conversation, request in held.items():
         if conversation in replica.newcomers:
@@ -50,7 +50,7 @@ def _let_in(replica: ReplicaState) -> None:
 
 
 def connect(replica: ReplicaState, conversation: Conversation, request: ConnectRequest) -> None:
-    """A client has said what it wants."""
+    """Process a ConnectRequest now, or hold it until there is a leader."""
     if are_held(replica):
         conversation.state = ConversationState.JOINING
         if replica.held is not None:
@@ -62,7 +62,7 @@ def connect(replica: ReplicaState, conversation: Conversation, request: ConnectR
 
 
 def go_on(replica: ReplicaState) -> None:
-    """There is a leader: the clients that waited for one ask again."""
+    """Retry the ConnectRequests of all pending clients, now that there is a leader."""
     replica.held = None
     requests, replica.newcomers = replica.newcomers, {}
     for conversation, request in requests.items():
@@ -70,7 +70,7 @@ def go_on(replica: ReplicaState) -> None:
 
 
 def give_up(replica: ReplicaState) -> None:
-    """Time has passed: there may be no leader, or still the old one."""
+    """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
     if replica.held and replica.role.is_serving and not are_held(replica):
         _let_in(replica)
         replica.held = {}

@@ -1,8 +1,8 @@
-"""Everything a client can ask that changes nothing but its own watches: answered from the tree as it is.
+"""Handlers for the requests that change nothing but the client's own watches. They read the committed tree.
 
-Each function takes the replica, the conversation, and the request's body; it returns the answer's body, or raises a
-RequestError. Reads do not validate paths: a bad path is just absent, as with ZooKeeper. A watch or a long answer
-for which the connection has no memory left is refused with SystemError.
+Each handler takes the replica, the connection and the request's body. It returns the response's body, or raises a
+RequestError. As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long
+reply for which the connection has no memory left is refused with SystemError.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ from zkstore.wire.responses import ClientInfo, WhoAmIResponse
 
 
 def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """exists: a watch is left also where the znode is absent."""
+    """Serve exists. A watch is set even if the znode does not exist."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     if b"\0" in path:
@@ -70,7 +70,7 @@ def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> b
 
 
 def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """getData: the image is the answer."""
+    """Serve getData. The record already starts with the encoded response."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     record = _readable(replica, conversation, path)
@@ -81,7 +81,7 @@ def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) ->
 
 
 def get_children(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """getChildren: names, in order of their creation."""
+    """Serve getChildren. The names are in order of creation."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     _readable(replica, conversation, path)
@@ -89,7 +89,7 @@ def get_children(replica: ReplicaState, conversation: Conversation, body: Reader
 
 
 def get_children2(replica: ReplicaState, conversation: Conversation, body: Reader) -> tuple[bytes, bytes]:
-    """getChildren2: the children's names and the Stat."""
+    """Serve getChildren2, which returns the names and the Stat."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
     record = _readable(replica, conversation, path)
@@ -97,7 +97,7 @@ def get_children2(replica: ReplicaState, conversation: Conversation, body: Reade
 
 
 def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """getACL: a client that may not administer the znode sees digests without their secret part."""
+    """Serve getACL. Without the ADMIN permission, the client sees digests with their secret part redacted."""
     path = _path(PathRequest.decode(body).path)
     record = replica.tree.records.get(path)
     if record is None:
@@ -113,14 +113,14 @@ def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> 
 
 
 def sync(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """sync: the path comes back, whatever it is."""
+    """Serve sync, which echoes its path without checking it."""
     if replica.role.is_read_only:
         raise NotReadOnlyError
     return jute.buffer(PathRequest.decode(body).path)
 
 
 def get_all_children_number(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """getAllChildrenNumber: all descendants that getChildren would name to this client, however deep."""
+    """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
     path = _path(PathRequest.decode(body).path)
     _readable(replica, conversation, path)
     children, special = replica.tree.children, replica.tree.special
@@ -140,7 +140,7 @@ def get_all_children_number(replica: ReplicaState, conversation: Conversation, b
 
 
 def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """getEphemerals: this session's own, by a plain string prefix."""
+    """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(conversation.session_id, ())
     found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
@@ -148,13 +148,13 @@ def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Read
 
 
 def who_am_i(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """whoAmI: every identity of this connection."""
+    """Serve whoAmI: list the identities of this connection."""
     infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in conversation.identities]
     return WhoAmIResponse(tuple(infos)).encode()
 
 
 def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """multiRead: each operation for itself; watch flags are ignored."""
+    """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
     results = io.BytesIO()
     size = granted = 0
     for opcode, request in MultiRequest.decode(body, Opcode.MULTI_READ).ops:
@@ -166,9 +166,9 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
             continue
         answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, conversation, path)
         size += len(answer)
-        _demand_bounded(replica, path, size)  # One small request may name a large znode a thousand times.
+        _demand_bounded(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
-            granted = size + size // 8  # as the buffer grows
+            granted = size + size // 8  # The buffer over-allocates as it grows.
             _demand_memory(conversation, granted, is_lasting=False)
         results.write(encode_result(opcode, b""))
         results.write(answer)
@@ -180,7 +180,7 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
 
 
 def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """setWatches: a reconnected client's watches; what happened while it was away is told, if it may hear it."""
+    """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
     _demand_watches(conversation, request[1:])
     _set_watches(replica, conversation, request)
@@ -188,9 +188,9 @@ def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader)
 
 
 def set_watches2(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """setWatches2: persistent ones, too; for these nothing is told."""
+    """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
-    # A persistent watch stands in two tables, a recursive one in a table and an index.
+    # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
     _demand_watches(conversation, (*request[1:], request.persistent, request.persistent_recursive))
     for path in request.persistent:
         replica.watches.add_persistent(path, conversation, recursive=False)
@@ -204,7 +204,7 @@ def _set_watches(replica: ReplicaState, conversation: Conversation, request: Set
     tree, watches, seen_zxid = replica.tree, replica.watches, request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
-        seen_zxid = -1  # What the client has seen was undone since: anything may be other than it knows.
+        seen_zxid = -1  # A restore has undone txns that the client saw, so any znode may differ from its view.
     missed: list[tuple[EventType, bytes]] = []
     for path in map(_path, request.data):
         if path not in tree.records:
@@ -225,13 +225,13 @@ def _set_watches(replica: ReplicaState, conversation: Conversation, request: Set
             missed.append((EventType.NODE_CHILDREN_CHANGED, path))
         else:
             watches.watch_children(path, conversation)
-    # Last, because too many events end the conversation, which then must not register anything more.
+    # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
         events.tell_missed(replica, conversation, event_type, path)
 
 
 def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """addWatch: the path is not checked; the answer's body is an error code of 0."""
+    """Serve addWatch. The path is not checked, and the response is an error code of 0."""
     request = AddWatchRequest.decode(body)
     path = _path(request.path)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
@@ -242,7 +242,7 @@ def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -
 
 
 def check_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """checkWatches: NoWatcherError unless there is one."""
+    """Serve checkWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watched(request.path)
     is_watched = replica.watches.has(path, conversation, request.type)
@@ -252,7 +252,7 @@ def check_watches(replica: ReplicaState, conversation: Conversation, body: Reade
 
 
 def remove_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
-    """removeWatches: NoWatcherError where there is none."""
+    """Serve removeWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watched(request.path)
     was_watched = replica.watches.remove(path, conversation, request.type)
@@ -264,18 +264,18 @@ def remove_watches(replica: ReplicaState, conversation: Conversation, body: Read
     return b""
 
 
-# --- parts ----------------------------------------------------------------------------------------
+# --- helpers --------------------------------------------------------------------------------------
 
 
 def _path(path: bytes | None) -> bytes:
-    """ZooKeeper finds the root under the empty string, too."""
+    """Reject a null path, and map the empty string to the root as ZooKeeper does."""
     if path is None:
         raise MarshallingError
     return path or paths.ROOT
 
 
 def _watched(path: bytes | None) -> bytes:
-    """Nobody can watch at null: that is not found, and no error of its own."""
+    """Like `_path`, but map a null path to one that has no watches, so that it gives NoWatcherError."""
     return b"" if path is None else _path(path)
 
 
@@ -294,7 +294,7 @@ def _demand_read(replica: ReplicaState, conversation: Conversation, path: bytes)
 
 
 def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, *, watch: bool = False) -> bytes:
-    """The vector of a znode's children's names. A request that is refused leaves no watch."""
+    """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         _demand_watch(conversation, parent)
     answer = replica.listings.of(parent, partial(_demand_answer, replica, conversation, parent))
@@ -310,7 +310,10 @@ def _demand_watch(conversation: Conversation, path: bytes) -> None:
 
 
 def _demand_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]) -> None:
-    """Clients ignore an error of setWatches, and would wait for events for ever. So a refusal ends the connection."""
+    """Reserve memory for restored watches, or close the connection.
+
+    An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
+    """
     size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
     if not conversation.may_take(size):
         conversation.end("the server has no memory for the watches that the client sets again")
@@ -318,7 +321,7 @@ def _demand_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]
 
 
 def _demand_answer(replica: ReplicaState, conversation: Conversation, path: bytes, size: int) -> None:
-    """A long answer is about to be made."""
+    """Check the size limit, and reserve memory, before a long reply is built."""
     _demand_bounded(replica, path, size)
     _demand_memory(conversation, size, is_lasting=False)
 
@@ -329,7 +332,7 @@ def _demand_memory(conversation: Conversation, size: int, *, is_lasting: bool) -
 
 
 def _demand_bounded(replica: ReplicaState, path: bytes, size: int) -> None:
-    """Only what depends on many znodes or entries can grow beyond what one request could write."""
+    """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
     size_max = max(replica.frame_bytes_max, limits.SERVED_BYTES_MAX)
     if size > size_max:
         raise AnswerTooLargeError(path, size, size_max)
@@ -351,5 +354,5 @@ READS: Final[dict[int, Callable[[ReplicaState, Conversation, Reader], bytes | tu
     Opcode.ADD_WATCH: add_watch,
     Opcode.CHECK_WATCHES: check_watches,
     Opcode.REMOVE_WATCHES: remove_watches,
-    MIRROR: lambda replica, conversation, body: b"",  # `mirrors` has carried it out already
+    MIRROR: lambda replica, conversation, body: b"",  # `mirrors` has already executed the request.
 }

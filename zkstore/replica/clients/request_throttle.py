@@ -1,11 +1,11 @@
-"""Request throttling: a queue for servers that limit how many requests are under way (request_throttle_max_requests).
+"""Request throttling: limits the number of requests in flight (request_throttle_max_requests).
 
-Elsewhere requests are carried out as they are read. Here, while too much is under way, each waits in a queue that all
-conversations share, so that no client passes another. Apache's server counts reads as well, which pass through its
-stages; here a read that may be carried out is answered on the spot, so what is under way are writes.
+Without it, requests are executed as soon as they are read. With it, requests over the limit wait in one queue shared by
+all connections, so that no client overtakes another. Apache's server also counts the reads in its pipeline. Here an
+admitted read is served immediately, so only writes are ever in flight.
 
-Pings do not wait: they are answered as they come, as everywhere. A login waits for what the same connection has asked
-before it, and for nobody else; and it is never refused for its age, for what is asked after it relies on it.
+Pings never wait. A login waits only for earlier requests of its own connection, and is never refused for its age,
+because later requests depend on it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _NEVER_TOO_LATE: Final = (Opcode.CLOSE_SESSION, *LOGINS)
 
 
 class Turns(Generic[T]):
-    """Whose turn it is: an entry for each request that waits, oldest first, with the time at which it came."""
+    """A FIFO queue with one entry for each waiting request, and its arrival time."""
 
     def __init__(self, limits: RequestLimits) -> None:
         self.limits = limits
@@ -42,15 +42,15 @@ class Turns(Generic[T]):
         return len(self._waiting)
 
     def is_open(self, under_way: int) -> bool:
-        """Whether a request that comes now may pass at once."""
+        """Return whether a new request may proceed without waiting."""
         return not self._waiting and under_way < self.limits.under_way_max
 
     def wait(self, who: T, now_ms: int) -> None:
-        """Put a request at the end of the queue."""
+        """Append a request to the queue."""
         self._waiting.append((who, now_ms))
 
     def next(self, under_way: int, now_ms: int) -> tuple[T, int] | None:
-        """The one whose turn it is and for how many ms it has waited; None while none may pass."""
+        """Pop the oldest entry and return it with its wait in ms, or return None if none may proceed yet."""
         if not self._waiting or under_way >= self.limits.under_way_max:
             return None
         who, came_ms = self._waiting.popleft()
@@ -58,7 +58,7 @@ class Turns(Generic[T]):
 
 
 class RequestThrottle:
-    """The queue of one replica. The requests themselves wait in `Conversation.held`."""
+    """One replica's throttle. The requests' bytes are kept in `ClientConnection.throttled`."""
 
     def __init__(self, replica: ReplicaState, request_limits: RequestLimits) -> None:
         self.turns: Turns[Conversation] = Turns(request_limits)
@@ -66,16 +66,16 @@ class RequestThrottle:
 
     @property
     def is_open(self) -> bool:
-        """Whether a request may be carried out at once."""
+        """Whether a new request may be executed immediately."""
         return self.turns.is_open(self._replica.role.outstanding_count)
 
     def wait(self, conversation: Conversation) -> None:
-        """Put one request of this conversation in line."""
+        """Queue one request of this connection."""
         self._replica.figures.requests_held += 1
         self.turns.wait(conversation, self._replica.now_ms)
 
     def serve(self, replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
-        """In the place of `requests.serve`: what may not be carried out yet waits."""
+        """Wrap `requests.serve`, and queue the requests that may not be executed yet."""
         at = 0
         while len(data) - at >= _HEAD.size:
             length, _, opcode = _HEAD.unpack_from(data, at)
@@ -95,19 +95,20 @@ class RequestThrottle:
                 conversation.paused = True
                 conversation.inbox = data[at:]
                 return
-        requests.serve(replica, conversation, data[at:])  # part of a frame, or what is none: the connection's end
+        # The rest is a partial frame, or an invalid one that closes the connection.
+        requests.serve(replica, conversation, data[at:])
 
     def advance(self) -> None:
-        """Less may be under way than before: let in those whose turn it is."""
+        """Admit queued requests, as far as the limit now allows."""
         replica = self._replica
         while turn := self.turns.next(replica.role.outstanding_count, replica.now_ms):
             conversation, waited_ms = turn
-            if conversation.held:  # It has ended meanwhile, if there is nothing.
+            if conversation.held:  # This is empty if the connection has ended in the meantime.
                 self._let_in(conversation, waited_ms)
-                replica.ready[conversation] = None  # the socket's owner checks whether it may be read again
+                replica.ready[conversation] = None  # The network layer then checks whether to resume reading.
 
     def _let_in(self, conversation: Conversation, waited_ms: int) -> None:
-        """Carry out the oldest request that waits: its turn has come."""
+        """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
         replica, request_limits = self._replica, self.turns.limits
         replica.figures.held_ms.add(waited_ms)
         frame = conversation.held.pop(0)
@@ -115,7 +116,7 @@ class RequestThrottle:
         if conversation.state != ConversationState.SERVING:
             return
         if history_request.is_under_way(conversation):
-            # All that is held is read anew after it, in this order.
+            # Put the queued requests back, to be read again in order after the history request.
             conversation.inbox = b"".join((frame, *conversation.held, conversation.inbox))
             conversation.held.clear()
             conversation.held_bytes = 0
@@ -138,7 +139,7 @@ class RequestThrottle:
                 conversation.paused = conversation.paused or bool(rest)
 
     def _refuse(self, conversation: Conversation, xid: int) -> None:
-        """By -127, after what this connection asked before."""
+        """Reply with ThrottledOpError, after the replies to this connection's earlier requests."""
         if conversation.waiting:
             conversation.waiting.append(Deferred(xid, TOO_LATE, b"", conversation.identities))
         else:

@@ -1,8 +1,8 @@
-"""Bytes in: what a client sends is cut into requests, and each is answered, or put in line.
+"""Splits a client's bytes into requests, and replies to each one or queues it.
 
-A read is answered at once from the tree, unless a write of this connection is under way: then it waits for that
-write (`answers`). Writes never wait; the server's role has them proposed when they are read. Pings are
-answered at once whatever else is under way, because a client takes their absence for the server's death.
+A read is served from the tree immediately, unless the connection has an outstanding write; then it is queued behind
+that write (`replies`). A write goes to the server's role as soon as it is read. A ping is always replied to at once,
+because a client that gets no ping replies assumes that the server is dead.
 """
 
 from __future__ import annotations
@@ -34,14 +34,20 @@ _pack_reply: Final = REPLY.pack
 _HEADER: Final = Struct(">ii")
 _make_deferred: Final = partial(tuple.__new__, Deferred)
 
-SOFT_UNSENT_BYTES: Final = 1 << 20  # answers that may wait before the next request is looked at
+SOFT_UNSENT_BYTES: Final = 1 << 20  # Stop reading a connection's requests while it has more unsent output than this.
 _HELD_BYTES_MAX: Final = 1 << 20
 _SMALL_WRITE_BYTES: Final = 1 << 10
-MUCH_WRITTEN_BYTES: Final = 1 << 20  # less than that can be read back many times before it is much
-LOOK_EVERY: Final = 16  # that wait, for whether they are too many: asking costs a tenth of a write, few more do no harm
-LARGE_BYTES: Final = 1 << 13  # of these the second is looked at, too; after a single one pings are still answered
+# Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
+# many reads of such values take little memory.
+MUCH_WRITTEN_BYTES: Final = 1 << 20
+# Check for backpressure once per this many queued requests. A check costs a tenth of a write, and a few extra requests
+# do no harm.
+LOOK_EVERY: Final = 16
+# Check for backpressure after every request larger than this, unless it is the only one queued: pings must still be
+# read behind a single large request.
+LARGE_BYTES: Final = 1 << 13
 
-# Where every request passes: as attributes of their classes these would cost 70 ns each time, in Python 3.11.
+# Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
 _GREETING: Final = ConversationState.GREETING
 _JOINING: Final = ConversationState.JOINING
 _PROVING: Final = ConversationState.PROVING
@@ -58,13 +64,13 @@ _SASL: Final = Opcode.SASL
 _SYNC: Final = Opcode.SYNC
 
 Serve = Callable[[ReplicaState, Conversation, bytes], None]
-"""`serve`, or what stands in front of it."""
+"""The type of `serve`, and of the request throttle that can wrap it."""
 
 
 def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
-    """Whether bytes should stay in the socket until answers have gone out."""
+    """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
     waiting = conversation.waiting
-    conversation.took()  # The inner loops queue requests and answers without counting them, and then ask here.
+    conversation.took()  # The hot loops queue requests and replies without accounting for them, so catch up here.
     return (
         conversation.out_bytes > SOFT_UNSENT_BYTES
         or conversation in replica.stalled
@@ -80,7 +86,7 @@ def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
 
 
 def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serve: Serve) -> None:
-    """Take what the client sent, as the conversation's state says. See `Replica.receive`."""
+    """Dispatch a client's bytes according to the connection's state. See `Replica.receive`."""
     if conversation.inbox:
         if conversation.long_request is not None:
             replica.role.touch(conversation.session_id)
@@ -112,10 +118,10 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
 
 
 def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
-    """Requests of a client that has its session. Raises ProtocolError.
+    """Serve the requests of a client that has a session. Raises ProtocolError.
 
-    The read path's inner loop: one `unpack` for frame length, xid, opcode and path length, one dict look-up, one
-    `pack`. It answers some 500,000 requests/s on one core where clients pipeline; anything added to it shows.
+    This is the hot loop of the read path. A plain getData costs one `unpack` (frame length, xid, opcode and path
+    length), one dict lookup and one `pack`. Anything added here measurably lowers throughput.
     """
     role = replica.role
     waiting = conversation.waiting
@@ -127,7 +133,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if not role.has_session(conversation.session_id):
             return
     elif not role.touch(conversation.session_id):
-        return  # The session is closing: what still arrives is dropped without an answer.
+        return  # The session is closing, so further requests are dropped without a reply.
     tree, out, frame_max = replica.tree, conversation.out, replica.frame_bytes_max
     records, special, zxid = tree.records, tree.special, tree.zxid
     refuses_early = replica.settings.refuses_early
@@ -195,8 +201,8 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
                 replica.figures.operations[opcode] += 1
                 waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
             if count > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
-                continue  # It adds no answer and no read to those that were looked at after the request before it.
-        elif opcode == _GET_DATA and waiting:  # counted as all that are answered on the spot
+                continue  # A write adds no reply and no queued read, so the previous request's check still holds.
+        elif opcode == _GET_DATA and waiting:  # Like a getData that is served at once, this is not counted by opcode.
             record = records.get(data[start + 4 : stop - 1])
             size = 0 if record is None else len(record)
             if replica.outstanding_bytes > MUCH_WRITTEN_BYTES:
@@ -240,9 +246,9 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
 
 
 def _stalls(replica: ReplicaState, conversation: Conversation, opcode: int, length: int) -> bool:
-    """Too many bytes of writes are under way: leave this request for later if it is a write that adds much to them.
+    """Decide whether a request has to wait because too many bytes of writes are outstanding, and pause it if so.
 
-    One small write of each client still passes. A request throttle keeps a queue of its own.
+    Only writes wait, and each client may still have one small write. A request throttle uses its own queue instead.
     """
     if opcode not in WRITES or replica.settings.requests is not None:
         return False
@@ -256,7 +262,7 @@ def _stalls(replica: ReplicaState, conversation: Conversation, opcode: int, leng
 def _carry_out(
     replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> None:
-    """One request whose body is data[start:stop]."""
+    """Execute one request by the general path. Its body is data[start:stop]."""
     operations = replica.figures.operations
     operations[opcode if opcode in operations else _UNKNOWN] += 1
     if opcode == _PING:
@@ -278,9 +284,9 @@ def _carry_out(
     elif opcode == HISTORY and replica.remember is not None:
         history_request.ask(replica, conversation, xid, data[start:stop])
     else:
-        # A mirror's request is carried out at once, because one that has waited is answered in the middle of a segment.
+        # Execute a mirror request now, between segments: a queued request is served in the middle of one.
         if opcode == MIRROR and not replica.mirrors.ask(conversation, MirrorRequest.decode(Reader(data, start, stop))):
-            opcode = TOO_LATE  # Clients try again after this answer.
+            opcode = TOO_LATE  # Clients retry after this reply.
         if conversation.waiting:
             defer(replica, conversation, xid, opcode, data[start:stop])
         else:
@@ -288,7 +294,7 @@ def _carry_out(
 
 
 def _close_local(replica: ReplicaState, conversation: Conversation, xid: int) -> None:
-    """The session ends here and now; its client hears of it in its turn."""
+    """Close a local session immediately. The reply follows those to earlier requests."""
     replica.local.forget(conversation.session_id)
     if conversation.waiting:
         conversation.waiting.append(Deferred(xid, _CLOSE_SESSION, b"", conversation.identities))

@@ -1,7 +1,11 @@
-"""The leader's side of the state machine: from a request to the segment that has its txn.
+"""The leader's half of the state machine: it turns requests into txns, and batches them into segments.
 
-Read in this order: `prepare` makes a txn of a request; `leader` proposes txns, seals segments and keeps sessions' time.
-On the side: `reconfig` changes the members, `reaping` deletes containers and TTL znodes, `origins` logs where clients
-are, `memory_limit` refuses growth, `reserve` lets small writes pass then, and `downgrade` lets servers go back a
-release.
+prepare        validates a request and builds its txn
+leader         proposes txns, seals segments and expires sessions
+reconfig       changes the membership
+reaping        deletes empty containers and expired TTL znodes
+origins        logs where clients write from
+memory_limit   refuses writes that grow the tree while memory is low
+reserve        still admits small writes during that time
+downgrade      prepares the servers for a downgrade
 """

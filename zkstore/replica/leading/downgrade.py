@@ -1,7 +1,8 @@
-"""The order to let servers go back to the release before (`model.downgrade_order`), as the leader carries it out.
+"""The leader's handling of a downgrade request (`model.downgrade_order`), which lets servers return to 0.1.0.
 
-`Reconfiguration.go_over` lowers the version of an ensemble once nothing hinders it, and keeps it there as long as the
-order stands; here a server alone is brought back, and the order is told how that stands.
+For an ensemble, `Reconfiguration.change_version` lowers the format version once nothing prevents it, and keeps it there
+while the request exists. This module does the same for a standalone server, and writes the status into the request's
+znode.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from zkstore.wire.records import DeleteRequest, SetDataRequest
 from zkstore.wire.versions import SPOKEN_BEFORE
 
 ENDING: Final = MultiRequest(tuple(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in (ORDER, DOWNGRADE))).encode()
-"""The multi that takes the order back."""
+"""The multi that withdraws the request."""
 
 
 class Downgrade:
-    """Looks at the order now and then. `write` proposes a write of the server's own."""
+    """Checks the downgrade request on every tick. `write` proposes a write on the server's own behalf."""
 
     __slots__ = ("_reconfiguration", "_replica", "_write", "_written")
 
@@ -36,12 +37,12 @@ class Downgrade:
         self._written: tuple[str, ...] | None = None
         members = reconfiguration.members
         if ORDER in replica.tree.records and (members is None or not members.version):
-            # A server alone was stopped since, and started as this release again: so it is not to go back. And the
-            # servers of a new ensemble got the order with a backup.
+            # Withdraw a stale request. Either a standalone server was restarted with this release instead of being
+            # downgraded, or a new ensemble inherited the request from a backup.
             write(Opcode.MULTI, ENDING)
 
     def tick(self) -> None:
-        """Say in the tree what hinders the order, if that has changed."""
+        """Write what blocks the downgrade into the request's znode, if that has changed."""
         order = downgrade_order.find(self._replica.tree)
         if order is None:
             self._written = None

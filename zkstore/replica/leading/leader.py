@@ -1,23 +1,22 @@
-"""The leader's role: proposals become segments, sessions' time is kept, learners' requests are taken.
+"""The leader's role: it proposes writes, seals them into segments, tracks sessions and serves learners.
 
-The write path, and who calls what:
+The write path, with the caller of each step:
 
-    conversation    propose_request()    checks, numbers and queues a proposal; so does a learner's Forward
-    owner           next_segment()       seals what is queued; it goes to this server's disk and to the learners
-    owner           Replica.commit_to()  a quorum has all up to there: apply, watch events, answers
-    owner           lose_proposals()     the disk was full, and nobody else was told: nothing of it happened
+    connection   propose_request()    validates a write, assigns its zxid and queues it; learners' writes too
+    server       next_segment()       seals the queue into a segment for the local disk and the learners
+    server       Replica.commit_to()  applies what a quorum has, fires watches and replies
+    server       abort_proposals()    fails all proposals if the disk was full and no peer has seen them
 
-There is one write path. A server alone is a leader whose quorum is itself: committed is then what is on its own disk.
+There is only one write path. A standalone server is a leader whose quorum is itself, so a txn is committed once it is
+on the local disk. A failed request also becomes a proposal and takes a zxid, which keeps its reply in order.
 
-A request that fails becomes a proposal, too: it takes a zxid, so that its answer has a place in the order.
-`propose_set` and `propose_create` are the inner loop. They take apart, check and propose the most common writes in one
-place, at a third of the general way's cost.
+`propose_set` and `propose_create` are fast paths. They parse, validate and propose the most common writes inline.
 
-A session outlives its connections. Creating and closing one are txns, so every server knows of it. Only the leader
-knows where its client is and when it was last heard; the other servers tell it.
+A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
+which server owns it and when its client was last active; the learners report that.
 
-A zxid is proposed once. Only a server that decides alone may take back what it has proposed and propose anew under the
-same zxids, if nobody else has seen them; any other leader that loses a proposal gives up leading, and its role ends.
+A zxid is proposed only once. The exception is a leader that is its own quorum: it may withdraw proposals that nobody
+else has seen, and reuse their zxids. Any other leader that loses a proposal steps down.
 """
 
 from __future__ import annotations
@@ -107,10 +106,10 @@ from zkstore.zab.membership import Membership
 PERSISTENT_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT)
 SEQUENTIAL_END: Final = jute.acl(OPEN_ACL) + jute.int32(CreateMode.PERSISTENT_SEQUENTIAL)
 _PLAIN_CREATES: Final = {PERSISTENT_END: False, SEQUENTIAL_END: True}
-"""What follows the data in the request of a persistent znode with the open ACL; whether its name gets a number."""
+"""Maps the encoded ACL and flags of a persistent create with the open ACL to whether it is sequential."""
 _VERSION_AT: Final = -VERSION_FROM_END
 _VERSION_MAX: Final = 0x7FFFFFFF
-# As attributes of their class these would cost every write 70 ns each, in Python 3.11.
+# Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
 _SET_DATA_OPCODE: Final = int(Opcode.SET_DATA)
 _CREATE_SESSION_OPCODE: Final = int(Opcode.CREATE_SESSION)
 _GROWING: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest | SetAclRequest]]] = {
@@ -123,22 +122,22 @@ _GROWING: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest
 }
 _SWAMPED_TIMES: Final = 4
 _SHORT_ACL_BYTES: Final = 512
-_EXPIRIES_PER_TICK: Final = 500  # so that thousands of sessions that end at once do not stop everybody else
+_EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 
 Claims: TypeAlias = "dict[int, tuple[Claim, ...]]"
 _NO_CLAIMS: Final[Claims] = {}
 _MEMBERS_AGAIN_MS: Final = 5_000
-"""After a full disk has refused something: people are told of each change, and it would be tried at every tick."""
+"""The pause before an automatic reconfig after the disk was full. Without it, every tick would retry and log it."""
 
 _COUNTER_MAX: Final = 0xFFFFFFF0
-"""The last txn of an epoch: short of the counter's end, so that no `+ 1` reaches into the next epoch."""
+"""The last zxid counter of an epoch. It is below the real maximum, so that no `+ 1` carries into the next epoch."""
 
 
 class _Return:
-    """A client that wants a session back which is not alive, as far as this leader knows.
+    """A request to resume a session that this leader does not consider alive.
 
-    Before it is told so, that must be sure: the txn that created the session may be committed and not applied here
-    yet, or another server may lead, and know better. So it waits as a sync does, and is looked at again.
+    The client may be refused only once that is certain. The createSession txn may be committed but not yet applied
+    here, or a newer leader may exist. So the request waits like a sync, and is then checked again.
     """
 
     __slots__ = ("_look", "_tell", "is_answered", "is_confirmed", "zxid")
@@ -150,24 +149,24 @@ class _Return:
         self._tell = tell
 
     def answer(self) -> None:
-        """Look for the session, now that the tree is recent enough, and tell the result."""
+        """Look up the session again, now that the tree is up to date, and report the result."""
         self.is_answered = True
         self._tell(self._look())
 
 
 class Leading:
-    """The role of the leader of `epoch`; epoch 0 is that of a server alone, which has no epochs.
+    """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0.
 
     Attributes:
-        proposed_zxid: of the newest proposal; the next one's is one more.
-        prepare: makes txns of requests.
-        reconfiguration: makes those that change the members.
-        owners: session id to the server where its client is, as far as known.
-        opening: sessions whose creation is proposed and not applied here. Where followers have committed it, their
-            clients may write already.
-        claims: which txns of the segment that was sealed last answer what came by which link.
-        brings: the new members that the segment which was sealed last brings.
-        origins: what the log is told of where clients are.
+        proposed_zxid: the zxid of the latest proposal.
+        prepare: turns requests into txns.
+        reconfiguration: builds the txns that change the membership.
+        owners: maps a session id to the server that its client is connected to, if known.
+        opening: sessions whose creation is proposed but not yet applied here. A follower may already have committed it,
+        so their clients can already write.
+        claims: for each link, which txns of the last sealed segment belong to requests forwarded over it.
+        new_members: the membership that the last sealed segment introduces, if any.
+        origins: the log's records of where clients write from.
     """
 
     __slots__ = (
@@ -182,7 +181,7 @@ class Leading:
     def __init__(
         self, replica: ReplicaState, epoch: int, ensemble: OtherServers, reconfiguration: Reconfiguration
     ) -> None:
-        """Everything learned has been committed."""
+        """All segments that this server has received must already be committed."""
         tree, settings = replica.tree, replica.settings
         self._base_zxid = max(tree.zxid, zxids.make(epoch, 0))
         self.replica = replica
@@ -221,21 +220,21 @@ class Leading:
         self._propose_members(reconfiguration.introduce(self.proposed_zxid + 1, replica.time_ms))
         self._downgrade = Downgrade(replica, reconfiguration, self.propose_own)
 
-    # --- figures that decide ----------------------------------------------------------------------
+    # --- load -------------------------------------------------------------------------------------
 
     @property
     def outstanding_count(self) -> int:
-        """Proposals that have not been applied."""
+        """The number of proposals that have not been applied."""
         return len(self._open) + self.replica.pending_count
 
     @property
     def open_count(self) -> int:
-        """Proposals that are in no segment yet."""
+        """The number of proposals that are not yet in a segment."""
         return len(self._open)
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether connections that have a write under way should not be read (globalOutstandingLimit)."""
+        """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
         replica = self.replica
         return (
             len(self._open) + replica.pending_count > replica.settings.outstanding_max
@@ -245,9 +244,9 @@ class Leading:
     # --- requests to proposals --------------------------------------------------------------------
 
     def propose_request(self, asker: Asker, xid: int, opcode: int, body: Reader) -> Proposal:
-        """A write: checked against all that is under way, numbered and queued. One that fails takes a zxid, too.
+        """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
-        If only this server knows the session, that may have to be made known first.
+        A local session is upgraded first if the request needs that.
         """
         if opcode == Opcode.CLOSE_SESSION:
             self.opening.discard(asker.session_id)
@@ -300,10 +299,10 @@ class Leading:
             self.replica.figures.note_quota(refusal.path)
 
     def propose_set(self, asker: Asker, xid: int, data: bytes, start: int, stop: int, path_length: int) -> Proposal:
-        """As `propose_request`, quicker in the common case. For the arguments, see `Role.propose_set`.
+        """The fast path of `propose_request` for setData. See `Role.propose_set` for the arguments.
 
-        The write that there is most of: an existing znode with the open ACL, and nothing wrong. It is taken apart and
-        checked here, in one place, at a third of the cost; any other case goes the general way.
+        It parses and validates the most common write inline: a valid request for an existing znode with the open ACL.
+        Every other case takes the general path.
         """
         replica = self.replica
         tree, outstanding = replica.tree, self._outstanding
@@ -339,10 +338,10 @@ class Leading:
     def propose_create(
         self, asker: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        """As `propose_request`, quicker in the common case. For the arguments, see `Role.propose_create`.
+        """The fast path of `propose_request` for create. See `Role.propose_create` for the arguments.
 
-        The common case is a persistent znode, sequential or not, with the open ACL. Its parent has the open ACL too,
-        and nobody owns it. The name is checked alone: the parent exists, so the path down to it is legal.
+        It handles a persistent znode, sequential or not, with the open ACL, under a parent that has the open ACL and no
+        owner. Only the last path component is validated: the parent exists, so its path is valid.
         """
         replica, outstanding = self.replica, self._outstanding
         path_at = start + 4
@@ -355,7 +354,7 @@ class Leading:
             path = data[path_at:path_end]
             head, slash, name = path.rpartition(b"/")
             is_plain = is_sequential is not None and (is_sequential or name) and not name.strip(PLAIN_CHARACTERS)
-            # No slash is no path, and "//x" is none either, though its parent looks like the root.
+            # A path without a slash is invalid. So is "//x", although its parent looks like the root.
             if is_plain and slash and head != ROOT:
                 parent_path, prospects = head or ROOT, outstanding.prospects
                 parent = prospects.get(parent_path) or outstanding.look(parent_path) or GONE
@@ -381,10 +380,11 @@ class Leading:
         return self.propose_request(asker, xid, opcode, Reader(data, start, stop))
 
     def _within_memory(self, asker: Asker, requests: Sequence[object], size: int, prepare: Callable[[], Txn]) -> Txn:
-        """The txn of a write of `size` bytes that may grow the tree. Raises SystemFailureError for want of memory."""
+        """Prepare a write of `size` bytes that may grow the tree. Raise SystemFailureError if memory is too low."""
         replica, reserve = self.replica, self._memory_limit.reserve
         if replica.outstanding_bytes > _SWAMPED_TIMES * replica.outstanding_bytes_max:
-            # Clients wait long before that, by their requests' length. But that does not show what `auth` expands to.
+            # Backpressure normally starts long before this. But it goes by request size, and cannot see how far an
+            # `auth` ACL expands.
             expanded = sum(stored_acl_bytes(request, asker.identities) for request in requests)
             if expanded > 2 * size + _SHORT_ACL_BYTES:
                 raise SystemFailureError
@@ -406,23 +406,24 @@ class Leading:
         return prepare.close_session(asking)
 
     def propose(self, proposal: Proposal) -> None:
-        """Number and queue a proposal that has been prepared for the next zxid."""
+        """Queue a proposal that was prepared for the next zxid."""
         replica = self.replica
         self.proposed_zxid += 1
         self._open.append(proposal)
         replica.outstanding_bytes += proposal.size
         if self._memory_limit.reserve is not None:
-            self._memory_limit.reserve.give_back(cast("Txn", proposal.txn))  # Bare fields do not come this way.
+            # The fast paths' plain tuples never get here.
+            self._memory_limit.reserve.give_back(cast("Txn", proposal.txn))
 
     def _fail(self, asker: Asker, xid: int, opcode: int, code: int, size: int) -> None:
-        """Propose the failure of a request that is not even looked at."""
+        """Propose an error txn for a request, without parsing it."""
         replica = self.replica
         txn = ErrorTxn(ERROR, asker.session_id, xid, replica.time_ms, code)
         self.propose(Proposal(txn, asker, xid, opcode, replica.now_ms, (), (code, b""), size))
 
     def propose_own(self, opcode: int, body: bytes) -> None:
-        """A write that this server makes itself, as the user super, and that nobody waits for."""
-        session_id = connecting.new_id(self.replica)  # of no session, so that the log can tell who it was
+        """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
+        session_id = connecting.new_id(self.replica)  # No session has this id. It lets the log attribute the write.
         asker = Remote(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.origins.tell(self.proposed_zxid + 1, session_id, asker.identities, 0)
         self.propose_request(asker, 0, opcode, Reader(body)).conversation = None
@@ -430,28 +431,28 @@ class Leading:
     # --- proposals to segments --------------------------------------------------------------------
 
     def fill(self) -> None:
-        """See that something is proposed: a txn that changes nothing, unless there is one that does."""
+        """Propose a no-op txn, unless a proposal is already queued."""
         if not self._open:
             replica = self.replica
             txn = ErrorTxn(ERROR, 0, 0, replica.time_ms, 0)
             self.propose(Proposal(txn, None, 0, Opcode.ERROR, replica.now_ms))
 
     def _propose_members(self, txn: ReconfigTxn | None) -> None:
-        """A change of the members that no client has asked for, if there is one."""
+        """Propose a membership change that the server itself initiated, if there is one."""
         if txn is not None:
             self.propose(Proposal(txn, None, 0, Opcode.RECONFIG, self.replica.now_ms))
 
     def next_segment(self) -> Segment | None:
-        """Seal what has been proposed; None if there is nothing. The caller has it agreed on, in this order.
+        """Seal the queued proposals into a segment, or return None if there is nothing to seal yet.
 
-        What learners wait for in it is in `claims`, and the new members that it brings are in `brings`.
+        The caller must pass segments to consensus in order. This also sets `claims` and `new_members` for the segment.
         """
         proposals = self._open
         if not proposals:
             return None
         replica = self.replica
         if replica.outstanding_bytes > replica.outstanding_bytes_max < replica.pending_bytes:
-            return None  # Each segment is a copy of its txns, and every learner holds it, too.
+            return None  # Wait for commits: a segment is a second copy of its txns, and every learner holds it too.
         if (
             len(proposals) > limits.SEGMENT_TXNS_MAX
             or replica.outstanding_bytes > self._segment_bytes_max
@@ -488,25 +489,25 @@ class Leading:
     @property
     def _segment_bytes_max(self) -> int:
         most = self.replica.outstanding_bytes_max
-        return most if most < limits.SEGMENT_BYTES_MAX else limits.SEGMENT_BYTES_MAX  # a tenth of the cost of `min`
+        return most if most < limits.SEGMENT_BYTES_MAX else limits.SEGMENT_BYTES_MAX  # This is much faster than `min`.
 
     def _count_sealable(self) -> int:
-        """How many of the first proposals may stand in the next segment."""
+        """Return how many of the queued proposals may go into the next segment."""
         self.brings = None
         proposals = self._open
         count = min(_count_within(proposals, self._segment_bytes_max), self._zxid_max - self._sealed_zxid)
         pending = self.reconfiguration.pending
         if pending is not None:
             at = next((index for index, proposal in enumerate(proposals) if proposal.txn is pending[0]), None)
-            if at is not None:  # It stands alone, because what follows needs the new members' quorum, too.
+            if at is not None:  # A reconfig gets its own segment, because later txns also need the new members' quorum.
                 count = min(count, max(at, 1))
                 self.brings = pending[1] if not at else None
         return count
 
     def lose_proposals(self) -> None:
-        """The disk was full: nothing that is under way has happened or will. Tell the clients; the tree is the truth.
+        """Fail all outstanding proposals because the disk was full, and send their clients errors.
 
-        Sessions that were to expire live for another timeout; clients that were connecting must try again.
+        Sessions that were about to expire get another timeout. Clients that were connecting have to retry.
         """
         replica = self.replica
         lost = replica.forget_pending() + self._open
@@ -530,12 +531,12 @@ class Leading:
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.attached:
-                # What it asked meanwhile was dropped without an answer, so it has to begin anew.
+                # Its requests since then were dropped without a reply, so the client has to reconnect.
                 replica.attached[txn.session_id].end("its session was to end, but the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
         if not isinstance(conversation, Conversation):
-            return  # A learner, whose link is hung up, or nobody.
+            return  # The requester is a learner, whose link is being closed, or there is none.
         if isinstance(txn, CreateSessionTxn | CloseSessionTxn):
             conversation.end("the disk is full: no session can be opened or closed")
         else:
@@ -543,18 +544,18 @@ class Leading:
             answer_proposal(replica, conversation, proposal, replica.tree.zxid, SystemFailureError.code, b"")
 
     def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
-        """Proposals that no client waits for: a leader learns no segments."""
+        """Return proposals without clients. A leader does not receive segments, so it has no claims."""
         return unclaimed(txns)
 
     # --- syncs ------------------------------------------------------------------------------------
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
-        """To be answered once all that is proposed is applied, and a quorum has confirmed that nobody else leads."""
+        """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
         sync = PendingSync(self._newest_zxid, False, partial(answer_sync, self.replica, conversation), xid, body)
         return sync if self._has_to_wait(sync) else None
 
     def _has_to_wait(self, waiting: Waiting) -> bool:
-        """Whether something is to be answered later, for what is proposed and for whether another server leads."""
+        """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if both hold now."""
         ticket = self._ensemble.confirm()
         if not ticket and not self.outstanding_count:
             return False
@@ -567,11 +568,11 @@ class Leading:
 
     @property
     def _newest_zxid(self) -> int:
-        """Of the newest txn there is; `proposed_zxid` is none where the epoch has none yet."""
+        """The zxid of the newest txn. `proposed_zxid` is not a real txn until the epoch has its first."""
         return self.proposed_zxid if self.outstanding_count else self.replica.tree.zxid
 
     def confirmed(self, ticket: int) -> None:
-        """Nobody else led when `OtherServers.confirm` gave this ticket, nor at any earlier one."""
+        """Release the requests that waited for this leadership check (`OtherServers.confirm`) or an earlier one."""
         while self._unconfirmed and self._unconfirmed[0][0] <= ticket:
             _, waiting = self._unconfirmed.popleft()
             if isinstance(waiting, tuple):
@@ -583,7 +584,7 @@ class Leading:
     # --- learners ---------------------------------------------------------------------------------
 
     def take(self, link: int, server_id: int, message: LinkMessage) -> None:
-        """What a learner has to say. Raises PeerMessageError for what none would."""
+        """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
         passes = self.replica.passes
         if isinstance(message, Forwards) and passes is not None:
             passes.take_forwards(self.replica, self, link, server_id, message.forwards, self._take_forward)
@@ -596,8 +597,8 @@ class Leading:
             self._memory_limit.heard(server_id, is_tight=message.is_tight)
             self.heed_memory()
             for session_id in message.touched:
-                # Whichever server heard of it, for the owner may be out of date: the Revalidate of a server that the
-                # client has left can arrive after that of the server where it is.
+                # Accept this from any server, because `owners` may be stale: a Revalidate from the server that the
+                # client left can arrive after the one from its current server.
                 self.touch(session_id)
         elif isinstance(message, SyncRequest):
             ticket = self._ensemble.confirm()
@@ -616,7 +617,7 @@ class Leading:
         session_id = message.session_id
 
         def tell(granted_ms: int) -> None:
-            """Answer the server that asked; 0 ms is a refusal."""
+            """Reply to the learner. A timeout of 0 is a refusal."""
             if granted_ms and session_id in self.replica.attached:
                 self.replica.attached[session_id].end(f"its session has moved to server {server_id}")
             if granted_ms:
@@ -656,16 +657,16 @@ class Leading:
     # --- sessions ---------------------------------------------------------------------------------
 
     def has_session(self, session_id: int) -> bool:
-        """Whether the session is alive."""
+        """Return whether the session is alive."""
         return session_id in self.replica.tracker or session_id in self.replica.local
 
     def touch(self, session_id: int) -> bool:
-        """The session's client is alive; False if the session is not any more."""
+        """Renew the session's timeout. Return False if the session is no longer alive."""
         replica = self.replica
         return replica.tracker.touch(session_id, replica.now_ms) or replica.local.touch(session_id, replica.now_ms)
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
-        """A client of this server asks for a new session."""
+        """Propose a new session for a client of this server."""
         session_id = connecting.new_id(self.replica)
         if not self._has_room_for(session_id, conversation):
             conversation.end(connecting.NO_MEMORY)
@@ -679,14 +680,14 @@ class Leading:
         return reserve is None or reserve.admit(session_id, asker)
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
-        """A client has come to this server, and asks for its session."""
+        """Resume a session for a client of this server."""
         replica, session_id, password = self.replica, request.session_id, request.password or b""
         conversation.state = ConversationState.JOINING
 
         def tell(granted_ms: int) -> None:
-            """Answer the client: with the session's timeout, or 0 if the session has ended."""
+            """Reply to the client with the session's timeout, or refuse it if that is 0."""
             if conversation.state != ConversationState.JOINING:
-                return  # The client has left meanwhile.
+                return  # The client has disconnected in the meantime.
             if granted_ms:
                 connecting.admit(replica, conversation, session_id, granted_ms, password)
             else:
@@ -695,14 +696,14 @@ class Leading:
         self._move_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
     def _upgrade_session(self, conversation: Conversation) -> None:
-        """Make a local session known to all servers. Its time is kept at once, because its client goes on."""
+        """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
         replica, session_id = self.replica, conversation.session_id
         timeout_ms, password = replica.local.hand_over(conversation)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(conversation, session_id, timeout_ms, password)
 
     def _create_remote_session(self, remote: Remote, body: bytes) -> None:
-        """A new session of a client of a learner, which has chosen the id. Raises PeerMessageError."""
+        """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
         try:
             timeout_ms, password = connecting.CREATION.unpack(body)
         except StructError as error:
@@ -724,10 +725,10 @@ class Leading:
     def _move_session(
         self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
     ) -> None:
-        """A client at that server wants its session back.
+        """Revalidate a session for a client that has connected to `server_id`.
 
-        `tell` gets the timeout, or 0 if the session is gone or is not this client's. The call may come later: see
-        `_Return`.
+        The callback gets the timeout, or 0 if the session is gone or the password is wrong. It may be called later; see
+        `_PendingRevalidation`.
         """
         look = partial(self._revive_session, session_id, password, timeout_ms, server_id)
         granted_ms = look()
@@ -737,7 +738,7 @@ class Leading:
             tell(granted_ms)
 
     def _revive_session(self, session_id: int, password: bytes, timeout_ms: int, server_id: int) -> int:
-        """Note where a session's client is now. Return the timeout; 0 for a dead session or a wrong password."""
+        """Touch a session and record its new owner. Return the timeout, or 0 for a dead session or a wrong password."""
         replica = self.replica
         session = replica.tree.sessions.get(session_id)
         if (
@@ -750,14 +751,14 @@ class Leading:
         return timeout_ms
 
     def _expire_sessions(self) -> None:
-        """End the sessions that were silent for too long, some at a time."""
+        """Close a bounded number of sessions that have timed out."""
         replica = self.replica
         for session_id in replica.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
             replica.figures.sessions_expired += 1
             self.close_session(session_id)
 
     def close_session(self, session_id: int) -> None:
-        """End a session as if it had expired."""
+        """Close a session as if it had expired."""
         replica = self.replica
         replica.tracker.remove(session_id)
         self.opening.discard(session_id)
@@ -768,9 +769,9 @@ class Leading:
         self.propose(Proposal(txn, None, 0, Opcode.CLOSE_SESSION, replica.now_ms, size=size))
 
     def _shed_ephemerals(self, session_id: int) -> None:
-        """Of a session that is about to be closed, delete the ephemeral znodes that are too many for one record.
+        """Delete those ephemeral znodes of a closing session that do not fit into its closeSession txn.
 
-        A leader that ends in between leaves the rest, and the session, to the next one.
+        If the leader fails halfway, the next leader inherits the session and the remaining znodes.
         """
         replica = self.replica
         owned = replica.outstanding.ephemerals(session_id)
@@ -784,7 +785,7 @@ class Leading:
             self.propose(Proposal(txn, None, 0, Opcode.DELETE, replica.now_ms, size=len(path)))
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
-        """It lives from now on, where its client is; unless its end is proposed already."""
+        """Start tracking the session and record its owner, unless its close has already been proposed."""
         if session_id not in self.opening:
             return
         replica, conversation = self.replica, proposal.conversation
@@ -794,37 +795,39 @@ class Leading:
         self.owners[session_id] = conversation.server_id if isinstance(conversation, Remote) else own_id
 
     def session_closed(self, session_id: int) -> None:
-        """Forget the session's deadline, its server and its client."""
+        """Drop the session's deadline, owner and origin."""
         self.replica.tracker.remove(session_id)
         self.owners.pop(session_id, None)
         self.origins.forget(session_id)
 
     def identified(self, conversation: Conversation) -> None:
-        """Have the log note the client's identities, with what it writes from here on."""
+        """Log the client's current identities, which apply to its writes from now on."""
         if conversation.session_id:
             self.tell_origin(conversation.session_id, conversation)
 
     def tell_origin(self, session_id: int, conversation: Conversation) -> None:
-        """Have the log say where a session's client is."""
+        """Log the address and identities of a session's client."""
         self.origins.tell(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
 
     def _tell_origins(self) -> None:
         for session_id, conversation in self.replica.attached.items():
             self.tell_origin(session_id, conversation)
 
-    # --- upkeep -----------------------------------------------------------------------------------
+    # --- maintenance ------------------------------------------------------------------------------
 
     def config_applied(self) -> None:
-        """Let the next change of members be asked for."""
+        """Finish the pending reconfig, so that the next one can start."""
         if self.reconfiguration.applied():
-            self.fill()  # By what follows, all disks know that it is agreed on: an older release may start on them now.
+            # The version was lowered. A further txn records on every disk that this is committed, so that an older
+            # release can start there.
+            self.fill()
 
     def heed_memory(self) -> None:
-        """Decide anew whether writes that grow the tree are refused."""
+        """Re-evaluate whether writes that grow the tree are refused."""
         self._memory_limit.tick(self.reconfiguration.members)
 
     def tick(self) -> None:
-        """End sessions that were silent for too long, reap containers and TTL znodes, look whether memory is left."""
+        """Do the periodic work: check memory and membership, expire sessions, and reap container and TTL znodes."""
         replica = self.replica
         self.heed_memory()
         at = self.proposed_zxid + 1, replica.time_ms
@@ -836,7 +839,7 @@ class Leading:
         self._reaper.tick()
 
     def _reap(self, path: bytes) -> bool:
-        """Propose to delete a container or a TTL znode; False if writes under way have changed it."""
+        """Propose to delete a container or TTL znode. Return False if an outstanding write changes it."""
         replica = self.replica
         txn = self.prepare.reap(Asking(0, 0, replica.time_ms, self.proposed_zxid + 1, ()), path)
         if txn is not None:
@@ -845,7 +848,7 @@ class Leading:
 
 
 def _claims_of(proposals: list[Proposal]) -> Claims:
-    """By link, what learners wait for in a segment."""
+    """Return the claims of a segment's forwarded requests, by link."""
     claims: defaultdict[int, list[Claim]] = defaultdict(list)
     for index, proposal in enumerate(proposals):
         remote = proposal.conversation
@@ -856,7 +859,7 @@ def _claims_of(proposals: list[Proposal]) -> Claims:
 
 
 def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
-    """How many of the first proposals fit into one segment; at least one."""
+    """Return how many of the leading proposals fit into one segment, which is at least one."""
     size = 0
     for count, proposal in enumerate(proposals[: limits.SEGMENT_TXNS_MAX]):
         size += proposal.size
@@ -866,7 +869,7 @@ def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
 
 
 def _acl_weight_bytes(txn: Txn) -> int:
-    """The memory of the ACLs in a txn, which may be far longer than in its request."""
+    """Estimate the memory of a txn's ACLs, which can be much longer than in the request."""
     size = 0
     for part in parts_of(txn):
         if (type(part) is CreateTxn or type(part) is SetAclTxn) and part.acl is not None:
@@ -879,6 +882,6 @@ def _error_txn(asking: Asking, code: int) -> ErrorTxn:
 
 
 def _failed_multi(count: int, failed: MultiFailedError) -> bytes:
-    """The answer to a multi that failed: 0 before the operation that did, its code, -2 after it."""
+    """Encode the response to a failed multi: 0 for earlier operations, the error's code, and -2 for later ones."""
     codes = [0] * failed.index + [failed.cause.code] + [-2] * (count - failed.index - 1)
     return b"".join(map(encode_error, codes)) + TERMINATOR

@@ -1,13 +1,13 @@
-"""Whether a leader refuses writes that grow the tree, because it or a voter is short of memory.
+"""Decides whether the leader refuses writes that grow the tree, because it or another voter is low on memory.
 
-Every member applies every txn. So it would not help a follower at the limit of its memory to refuse its own clients:
-what the others' clients write grows its tree as well. Each learner says with every heartbeat whether it is at its
-limit, and the leader refuses growth for all while a voter in step with it, or itself, says so. Otherwise the
-system would end that voter. It could not come back, because its tree would not fit when loaded, and the ensemble would
-go on with one failure less to spare, until the next smallest voter follows.
+Every member applies every txn, so a follower cannot protect itself by refusing only its own clients. Instead, each
+learner reports in every heartbeat whether it is at its memory limit. The leader refuses growth for all clients while
+it, or any voter in sync with it, is at the limit. Otherwise the operating system would kill that voter, which could not
+restart because its tree no longer fits. The ensemble would tolerate one failure fewer, and the next smallest voter
+would follow.
 
-Observers do not count: nothing is lost with one but its own clients' way in, and a small machine that only reads must
-not decide how much all others may keep.
+Observers are ignored. Losing one affects only its own clients, and a small read-only machine should not limit how much
+the ensemble can store.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from zkstore.zab.membership import Membership
 
 
 class MemoryLimit:
-    """What learners have said; `Replica.refuses_growth` is what follows from it.
+    """Collects the learners' memory reports, and sets `Replica.refuses_growth` from them.
 
     Attributes:
-        reserve: for small writes, while growth is refused; else None.
+        reserve: the allowance for small writes while growth is refused, and None otherwise.
     """
 
     __slots__ = ("_ensemble", "_replica", "_reported", "_tight", "reserve")
@@ -40,14 +40,14 @@ class MemoryLimit:
         self.reserve = (self.reserve or Reserve(self._replica)) if refuses_growth else None
 
     def heard(self, server_id: int, *, is_tight: bool) -> None:
-        """A learner has said how it is."""
+        """Record whether a learner is at its memory limit."""
         if is_tight:
             self._tight.add(server_id)
         else:
             self._tight.discard(server_id)
 
     def tick(self, members: Membership | None) -> None:
-        """Decide anew; one that is not in step any more says nothing when it is better."""
+        """Re-evaluate the limit. Learners that are out of sync are dropped, because they would not report recovery."""
         replica = self._replica
         if self._tight:
             self._tight &= self._ensemble.in_step()

@@ -1,8 +1,8 @@
-"""The leader's notes in the log on where clients write from (`model.origins`).
+"""Writes origin records into the log, which say where clients write from (`model.origins`).
 
-Of its own clients it says so when they come and when they prove something; of a learner's, when they write. What was
-said counts until something else is said, however old it is. But logs are cut at their beginning: so it is said again
-after every `limits.ORIGINS_AGAIN_BYTES` of log.
+The leader logs its own clients when they connect or authenticate, and a learner's clients when they write. A record
+stays valid until a newer one replaces it. But old log files are purged, so the records are repeated after every
+`limits.ORIGINS_AGAIN_BYTES` of log.
 """
 
 from __future__ import annotations
@@ -19,15 +19,16 @@ _KEPT_LETTERS_MAX: Final = 1_000
 _KEPT_IDENTITIES_MAX: Final = 8
 
 NotedOrigin = tuple[tuple[Identity, ...], int]
-"""A connection's identities, and the port it comes from."""
+"""A connection's identities and its source port."""
 
 
 class Origins:
-    """The origins that the log has, and the notes that it has yet to get.
+    """Tracks which origins are in the log, and which are still to be written.
 
     Attributes:
-        noted: each session's origin as the log has it, since all were last noted again.
-        notes: for the next segment, by session and zxid: a client that comes and goes is noted once.
+        noted: each session's origin as logged since the records were last repeated.
+        notes: the records for the next segment. They are keyed by session and zxid, so a client that keeps reconnecting
+        between two txns gets only one.
     """
 
     __slots__ = ("_bytes", "_noted_before", "noted", "notes")
@@ -39,7 +40,7 @@ class Origins:
         self._bytes = 0
 
     def tell(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
-        """From `zxid` on a session's client has this address and these identities."""
+        """Record that a session's client has these identities and this port from `zxid` on."""
         origin = _kept(identities), port
         if self.noted.get(session_id) == origin:
             return
@@ -49,19 +50,19 @@ class Origins:
         self.notes[session_id, zxid] = OriginNote(zxid, session_id, origins.make(identities, port))
 
     def forget(self, session_id: int) -> None:
-        """Drop what is known of the client of a session that has ended."""
+        """Drop the origin of a session that has ended."""
         self.noted.pop(session_id, None)
         self._noted_before.pop(session_id, None)
 
     def take(self) -> list[OriginNote]:
-        """The notes for a segment."""
+        """Remove and return the records for the next segment."""
         taken = list(islice(self.notes, limits.SEGMENT_TXNS_MAX))
         return [self.notes.pop(key) for key in taken]
 
     def is_due_again(self, logged_bytes: int) -> bool:
-        """Count logged bytes, and say whether all origins are to be noted again.
+        """Count logged bytes, and return whether it is time to repeat all origins.
 
-        The leader notes its own clients' at once, and those of learners' clients when they write next.
+        The leader then logs its own clients at once, and learners' clients at their next write.
         """
         self._bytes += logged_bytes
         if self._bytes < limits.ORIGINS_AGAIN_BYTES:
@@ -72,7 +73,7 @@ class Origins:
 
 
 def _kept(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
-    """What is remembered to see a change. It outlives the connection, so a hash stands for long identities."""
+    """Return a value for detecting changes. It outlives the connection, so long identities are replaced by a hash."""
     if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_LETTERS_MAX:
         return identities
     return (Identity("", str(hash(identities))),)

@@ -1,8 +1,8 @@
-"""Request to txn: the one place where a write may fail.
+"""Validates write requests and turns them into txns, like ZooKeeper's PrepRequestProcessor.
 
-Each function checks in ZooKeeper's order, because the first failure is the one that is answered, against the tree as it
-will be once all that was proposed before has been applied. It raises a RequestError that carries the code, or returns
-the txn that states the outcome, and notes in `outstanding` what that will be.
+This is where a write can fail; applying a txn cannot. Requests are validated against the tree as it will be once all
+earlier proposals are applied. The checks run in ZooKeeper's order, because the client sees the first failure. Each
+method either raises a RequestError with the error code, or returns the txn and records its effect in `outstanding`.
 """
 
 from __future__ import annotations
@@ -76,9 +76,9 @@ _make_create: Final = partial(tuple.__new__, CreateTxn)
 
 
 class Asking(NamedTuple):
-    """The client behind a request, and the zxid and wall-clock time that its txn will have.
+    """The client that sent a request, and the zxid and wall-clock time that its txn will have.
 
-    A session that `is_local` to one server can own nothing.
+    A local session (`is_local`) cannot own ephemeral znodes.
     """
 
     session_id: int
@@ -90,7 +90,7 @@ class Asking(NamedTuple):
 
 
 class MultiFailedError(Exception):
-    """The `index`-th operation of a multi failed with `cause`; none of them happened."""
+    """Operation `index` of a multi failed with `cause`, so none of the operations takes effect."""
 
     def __init__(self, index: int, cause: RequestError) -> None:
         super().__init__(f"operation {index} failed: {cause}")
@@ -99,12 +99,15 @@ class MultiFailedError(Exception):
 
 
 class Preparation:
-    """Makes txns.
+    """Builds txns from requests.
 
-    `skip_acl` lets everybody do everything (ZooKeeper's skipACL=yes); without `extended_types` there are no TTL znodes;
-    hard quotas are refused to be passed if `enforce_quota`, against what has been committed. With `guards_config` not
-    even the super user may set the data of /zookeeper/config, which then names the members of an ensemble. Where a
-    counter of sequential names reaches its end, `may_overflow` is asked whether it goes on below zero.
+    Args:
+        skip_acl: skip all ACL checks (ZooKeeper's skipACL=yes).
+        extended_types: allow TTL znodes.
+        enforce_quota: refuse writes that exceed a hard quota, judged by committed usage.
+        guards_config: refuse setData on /zookeeper/config even for super, because it holds the membership.
+        may_overflow: called when a sequence counter reaches its maximum. It returns whether the counter may continue
+        with negative numbers.
     """
 
     __slots__ = (
@@ -145,10 +148,10 @@ class Preparation:
         self._any_sasl_user = any_sasl_user
         self._acl_schemes = acl_schemes
 
-    # --- changes of one znode ---------------------------------------------------------------------
+    # --- operations on one znode ------------------------------------------------------------------
 
     def create(self, asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
-        """create, create2, createContainer, createTTL; the txn's path is the final one."""
+        """Prepare a create, create2, createContainer or createTTL. The txn's path includes any sequence number."""
         flags = request.flags
         if flags not in _MODES:
             raise BadArgumentsError(request.path)
@@ -187,13 +190,13 @@ class Preparation:
         return _make_create((kind, session_id, cxid, time_ms, path, request.data, entries, owner))
 
     def _turned(self, created: int) -> tuple[int, int]:
-        """The kind of a create that brings its parent's counter to the end of 31 bits, and where that goes on."""
+        """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
         if created and not self._may_overflow():
-            return CREATE, 0  # as the first release does it, which there still may be
+            return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
         return CREATE_OVERFLOWING, -created
 
     def delete(self, asking: Asking, request: DeleteRequest) -> DeleteTxn:
-        """delete: the permission is the parent's, the version the znode's own."""
+        """Prepare a delete. The permission is checked on the parent, and the version on the znode itself."""
         path = _not_null(request.path)
         if path in paths.PROTECTED:
             raise BadArgumentsError(path)
@@ -212,7 +215,7 @@ class Preparation:
         return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
 
     def set_data(self, asking: Asking, request: SetDataRequest) -> SetDataTxn:
-        """The txn of a setData."""
+        """Prepare a setData."""
         path = request.path or b""
         znode = self._outstanding.look(path)
         if znode is None:
@@ -236,7 +239,7 @@ class Preparation:
         return SetDataTxn(SET_DATA, asking.session_id, asking.cxid, asking.time_ms, path, request.data, version)
 
     def set_acl(self, asking: Asking, request: SetAclRequest) -> SetAclTxn:
-        """setACL: the version it names is the ACL's."""
+        """Prepare a setACL. The request's version is compared with the ACL version."""
         path = _checked(request.path)
         acl = acls.fix_up(request.acl, asking.identities, schemes=self._acl_schemes)
         znode = self._outstanding.look(path)
@@ -249,20 +252,20 @@ class Preparation:
         return SetAclTxn(SET_ACL, asking.session_id, asking.cxid, asking.time_ms, path, acl, aversion)
 
     def may_reconfigure(self, asking: Asking) -> Prospect:
-        """The znode of the members, which the asker may change. Raises NoAuthError."""
+        """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
         znode = self._outstanding.look(CONFIG)
         assert znode is not None, "every tree has this znode"
         self._demand(acls.WRITE, znode.acl, asking, CONFIG)
         return znode
 
     def reconfig(self, asking: Asking, data: bytes) -> ReconfigTxn:
-        """reconfig, once everything but the permission has been looked at."""
+        """Prepare a reconfig. The caller has already checked everything except the permission."""
         znode = self.may_reconfigure(asking)
         self._outstanding.expect(CONFIG, znode._replace(zxid=asking.zxid, version=-1))
         return ReconfigTxn(RECONFIG, asking.session_id, asking.cxid, asking.time_ms, data)
 
     def check(self, asking: Asking, request: CheckVersionRequest) -> None:
-        """check, inside a multi: changes nothing."""
+        """Run a multi's check operation, which changes nothing."""
         path = _checked(request.path)
         znode = self._outstanding.look(path)
         if znode is None:
@@ -270,12 +273,12 @@ class Preparation:
         self._demand(acls.READ, znode.acl, asking, path)
         _demand_version(request.version, znode.version, path)
 
-    # --- several at once --------------------------------------------------------------------------
+    # --- multi ------------------------------------------------------------------------------------
 
     def multi(self, asking: Asking, request: MultiRequest) -> MultiTxn:
-        """multi: every operation sees what the ones before it do.
+        """Prepare a multi. Each operation sees the effects of the earlier ones.
 
-        Raises MultiFailedError with nothing noted, or MarshallingError where an operation cannot be understood.
+        On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
         """
         changes: list[Change] = []
         acl_bytes = 0
@@ -295,13 +298,13 @@ class Preparation:
                     if isinstance(taken_back, CreateTxn) and taken_back.owner == asking.session_id:
                         self._outstanding.retire_birth(asking.session_id, taken_back.path)
                 if isinstance(cause, MarshallingError):
-                    raise  # The request makes no sense, so it fails as a whole.
+                    raise  # A malformed request fails as a whole, without per-operation results.
                 raise MultiFailedError(index, cause) from cause
         self._outstanding.keep()
         return MultiTxn(MULTI, asking.session_id, asking.cxid, asking.time_ms, tuple(changes))
 
     def change(self, asking: Asking, opcode: int, request: object) -> Change:
-        """The txn of any request that changes one znode."""
+        """Prepare any request that changes one znode."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return self.create(asking, opcode, request)
         if isinstance(request, DeleteRequest):
@@ -311,16 +314,16 @@ class Preparation:
         assert isinstance(request, SetAclRequest), f"{request!r} changes no znode"
         return self.set_acl(asking, request)
 
-    # --- the server's own -------------------------------------------------------------------------
+    # --- txns that the server initiates -----------------------------------------------------------
 
     def close_session(self, asking: Asking) -> CloseSessionTxn:
-        """closeSession, asked for or by expiry, with all that the session owns by then."""
+        """Prepare a closeSession, requested or by expiry. It lists the ephemeral znodes that the session will own."""
         outstanding, zxid = self._outstanding, asking.zxid
         owned = outstanding.ephemerals(asking.session_id)
         gone = GONE._replace(zxid=zxid)
         for path in owned:
             outstanding.expect(path, gone)
-        # Once for each parent: a session may own tens of thousands of znodes, and everybody waits for it.
+        # Update each parent only once: a session can own tens of thousands of znodes, and this blocks all clients.
         for parent_path, count in Counter(map(paths.parent_of, owned)).items():
             parent = outstanding.look(parent_path)
             assert parent is not None, f"{parent_path!r} is not there, and has children"
@@ -328,19 +331,19 @@ class Preparation:
         return CloseSessionTxn(CLOSE_SESSION, asking.session_id, asking.cxid, asking.time_ms, tuple(owned))
 
     def shed(self, asking: Asking, path: bytes) -> DeleteTxn:
-        """An ephemeral znode of a session that is about to be closed."""
+        """Prepare the deletion of an ephemeral znode whose session is about to be closed."""
         self._expect_deleted(asking.zxid, path)
         return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
 
     def reap(self, asking: Asking, path: bytes) -> DeleteTxn | None:
-        """A container or TTL znode whose time is over; None if a txn under way changes it or its children."""
+        """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it."""
         znode = self._outstanding.look(path)
         if znode is None or znode.zxid or znode.num_children:
             return None
         self._expect_deleted(asking.zxid, path)
         return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
 
-    # --- parts ------------------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------
 
     def _expect_deleted(self, zxid: int, path: bytes) -> None:
         parent_path = paths.parent_of(path)
@@ -353,7 +356,7 @@ class Preparation:
         self._outstanding.expect(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
 
     def _demand_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
-        """Refuse what would pass a hard limit of the deepest quota above; ZooKeeper compares with committed usage."""
+        """Refuse a write that exceeds a hard limit of the nearest quota. As in ZooKeeper, committed usage counts."""
         if not self._tree.quotas:
             return
         governed = quotas.governing(self._tree, path)
@@ -373,14 +376,14 @@ class Preparation:
 
 
 def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> int:
-    """The length of the ACL that an operation would store; 0 for the open one, which takes no room."""
+    """Return the size of the ACL that an operation would store. The open ACL is not stored, so it gives 0."""
     if isinstance(request, _WITH_ACL) and request.acl != OPEN_ACL:
         return acls.expanded_bytes(request.acl or (), identities)
     return 0
 
 
 def _stored_owner(asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
-    """What kind of znode a create makes, as a stored owner; the opcode decides for containers and TTL znodes."""
+    """Return the owner to store, which encodes the kind of znode. The opcode decides for containers and TTLs."""
     if isinstance(request, CreateTtlRequest):
         if request.flags not in _TTL or not 1 <= request.ttl_ms <= TTL_MS_MAX:
             raise BadArgumentsError(request.path)

@@ -1,4 +1,4 @@
-"""Reaping: containers that lost their last child and TTL znodes that nobody renewed go, each by a txn of its own."""
+"""Deletes containers that have lost their last child and expired TTL znodes, like ZooKeeper's ContainerManager."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
 from zkstore.replica.state import ReplicaState
 
 _MINUTE_MS: Final = 60_000
-_LOOKS_PER_TICK: Final = 5_000  # some 15 ms, in which everybody waits
+_LOOKS_PER_TICK: Final = 5_000  # Bounds the work per tick, because all clients wait during it.
 
 
 class Reaper:
-    """Looks at all of them now and then, some at a time, for there may be a million.
+    """Sweeps over all container and TTL znodes periodically, in batches, because there may be millions.
 
-    `reap` proposes to delete one, and says whether it did.
+    `reap` proposes to delete one znode in a txn of its own, and returns whether it did.
     """
 
     __slots__ = ("_left", "_next_sweep_ms", "_paths", "_reap", "_replica")
@@ -29,7 +29,7 @@ class Reaper:
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
 
     def tick(self) -> None:
-        """Propose to delete what is over, at most as many as the settings allow in a minute."""
+        """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica
         paths = list(islice(self._paths, _LOOKS_PER_TICK))
         if not paths:
@@ -53,7 +53,7 @@ class Reaper:
 
 
 def _is_over(replica: ReplicaState, path: bytes, owner: int) -> bool:
-    """Whether a znode without children has had its time."""
+    """Return whether a childless container or TTL znode is due for deletion."""
     stat = replica.tree.stat(path)
     age_ms = replica.time_ms - stat.mtime_ms
     if owner == CONTAINER_OWNER:

@@ -1,6 +1,7 @@
-"""Changes of the members, as the leader takes them from clients, or from the servers' own lines.
+"""The leader's handling of membership changes, from reconfig requests or from the servers' configuration files.
 
-One at a time: until it is committed, by quorums of the old and of the new members, the next one is refused.
+Only one change is in flight at a time. Others are refused until quorums of both the old and the new members have
+committed it.
 """
 
 from __future__ import annotations
@@ -35,21 +36,21 @@ from zkstore.zab.membership import Membership
 
 
 def members_in(tree: Tree) -> Membership | None:
-    """The members that a tree names in /zookeeper/config; None where it does not.
+    """Return the membership stored in /zookeeper/config, or None if there is none.
 
-    Raises ConfigError for a text that is none: only what `Reconfiguration` has made stands there in an ensemble.
+    Raises ConfigError if the data is invalid. In an ensemble, only `Reconfiguration` writes it.
     """
-    record = tree.records.get(CONFIG)  # Ensembles of old ZooKeepers, which are observed, have none.
+    record = tree.records.get(CONFIG)  # An observed ensemble of an old ZooKeeper version lacks this znode.
     data = None if record is None else data_of(record)
     return membership.parse(data, CONFIG.decode()) if data else None
 
 
 class Reconfiguration:
-    """The members, and the change of them that is under way.
+    """The current membership, and the change that is in flight.
 
     Attributes:
-        members: those of now; None for a server alone.
-        pending: the change that has been proposed and not yet applied, and the members that it brings.
+        members: the current membership, or None for a standalone server.
+        pending: the txn that is proposed but not yet applied, and its new membership.
     """
 
     __slots__ = ("_able_since_ms", "_ensemble", "_replica", "members", "pending")
@@ -62,7 +63,7 @@ class Reconfiguration:
         self.pending: tuple[ReconfigTxn, Membership] | None = None
 
     def prepare(self, asking: Asking, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
-        """A client's request, checked in ZooKeeper's order. Raises RequestError."""
+        """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
         settings, members = self._replica.settings, self.members
         if not settings.reconfig_enabled:
             raise ReconfigDisabledError
@@ -87,7 +88,8 @@ class Reconfiguration:
             self._replica.notice(f"reconfig refused: {error}")
             raise BadArgumentsError from error
         wanted = replace(wanted, ensemble_version=members.ensemble_version)
-        # As at Apache's server, whose observers acknowledge nothing yet: one that is removed first counts.
+        # Current observers do not count, as in Apache's server, where they send no acks. One that was removed first
+        # does count.
         if not self._ensemble.is_supported(wanted, without=members.observers):
             raise NewConfigNoQuorumError
         txn = preparation.reconfig(asking, wanted.format().encode())
@@ -95,9 +97,9 @@ class Reconfiguration:
         return txn
 
     def introduce(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
-        """The first leader of all puts into the tree which members it began with; None where they were agreed on.
+        """Return the txn by which an ensemble's first leader stores the initial membership, or None if that is done.
 
-        Their version is the start of its epoch, as at Apache's server: clients' tests look for 100000000.
+        As in Apache's server, the config version is the first zxid of the epoch. Clients' tests expect 100000000.
         """
         if self.members is None or self.members.version or self.pending is not None:
             return None
@@ -106,8 +108,10 @@ class Reconfiguration:
         return self._name(replace(self.members, version=version, ensemble_version=reached), time_ms)
 
     def heed_lines(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
-        """The members that the servers' configuration files name, once a quorum was started with the same new lines
-        and a quorum of those they name is in step. None while there is nothing to be changed, or it cannot be yet."""
+        """Return a txn that adopts the membership in the configuration files, or None if no change is due or possible.
+
+        A quorum must have been started with the same new server lines, and a quorum of the new members must be in sync.
+        """
         if self.members is None or self.pending is not None:
             return None
         wanted = self._ensemble.wanted_members()
@@ -117,8 +121,10 @@ class Reconfiguration:
         return self._name(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
 
     def go_over(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
-        """The same members, with another version of what they speak and write: a later one once all have been able to
-        for a while, a lower one at once if all want to go back, or have to. None while there is nothing to be changed.
+        """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
+
+        The version rises once all members have supported it for a while. It falls at once if all members request that,
+        or a downgrade was requested.
         """
         if self.members is None or not self.members.version or self.pending is not None:
             return None
@@ -138,32 +144,34 @@ class Reconfiguration:
         return self._name(replace(self.members, version=zxid, ensemble_version=version), time_ms)
 
     def _name(self, members: Membership, time_ms: int) -> ReconfigTxn:
-        """A change that no client has asked for."""
+        """Build the txn of a membership change that the server itself initiates, and mark it as pending."""
         txn = ReconfigTxn(RECONFIG, 0, 0, time_ms, members.format().encode())
         self.pending = txn, members
         return txn
 
     def may_write(self, version: int) -> bool:
-        """Whether txns may be proposed that only servers of this version know, and later ones. A server alone, which
-        has nobody to ask, goes over to it by that."""
+        """Return whether txns that need this format version may be proposed.
+
+        A standalone server has no peers to wait for, so this call switches it to that version.
+        """
         if self.members is None:
             return downgrade_order.ORDER not in self._replica.tree.records and self._ensemble.go_over_alone(version)
         return version <= self.version
 
     def return_alone(self) -> None:
-        """Have a server alone write only what the release before reads."""
+        """Switch a standalone server to the format version that release 0.1.0 reads."""
         self._ensemble.go_over_alone(SPOKEN_BEFORE.most)
 
     @property
     def version(self) -> int:
-        """What may be written from the next proposal on; a server alone asks its host."""
+        """The format version that the next proposal may use. A standalone server's real version is kept by its host."""
         if self.members is None:
             return FIRST
         reached = self.members.ensemble_version
         return reached if self.pending is None else min(reached, self.pending[1].ensemble_version)
 
     def hindrances(self) -> tuple[str, ...]:
-        """What keeps servers from going back to the release before, in words; empty if they can, or are about to."""
+        """Return the reasons that block a downgrade to 0.1.0. There are none if it is possible now or very soon."""
         reasons = [
             f"sequence numbers below {path.decode()} have passed {COUNTER_MAX}, and the previous release cannot"
             " count further: start the queue at another path, and delete this one"
@@ -177,12 +185,11 @@ class Reconfiguration:
         return tuple(reasons)
 
     def _has_overflowed(self) -> bool:
-        """Whether a counter of sequential names is below zero, or will be."""
+        """Return whether a sequence counter is negative, or will be once the outstanding txns are applied."""
         return bool(self._replica.tree.overflowed) or self._replica.outstanding.overflows
 
     def applied(self) -> bool:
-        """The change is in the tree: its members decide now, and the next one may be asked for. Returns whether it has
-        lowered the version."""
+        """Make the pending membership current, now that its txn is applied. Return whether it lowered the version."""
         assert self.pending is not None, "a change that nobody proposed"
         before = self.members
         self.members, self.pending = self.pending[1], None

@@ -1,11 +1,11 @@
-"""What clients may still write while the tree may not grow: small writes, out of a reserve of memory.
+"""A memory reserve that admits small writes while the tree may not otherwise grow.
 
-The client that has filled the tree must not stop its neighbours' locks and registrations. So each session may draw a
-small part of what is left of the reserve, and gets that back when the znode is deleted. A small value that is replaced
-by one of the same length costs nothing.
+A client that fills the tree must not break other clients' locks and registrations. So each session may draw a small
+share of the remaining reserve, which is refunded when the znode is deleted. Replacing a small value with one of the
+same length is free.
 
-Connecting again gains little. Sessions that began after the tree was full have a half of the reserve for themselves,
-and smaller parts of it; and one address never gets all of a half.
+Reconnecting gains a client little. Sessions created after the tree filled up share a separate half of the reserve, and
+get smaller shares of it. No single address can use up either half.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from zkstore.replica.proposal import Asker
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 
-_ZNODE_BYTES: Final = 500  # beside its path and data, with what is noted of it here
+_ZNODE_BYTES: Final = 500  # The memory of a znode and of its entry here, excluding path and data.
 _NOTE_BYTES: Final = 200
 _SESSION_BYTES: Final = 1 << 10
 _SESSIONS_BYTES_MIN: Final = 8 << 20
@@ -34,7 +34,7 @@ _NEW_PARTS: Final = 512
 
 
 class _Pool:
-    """What the clients at each address have drawn of one part of the reserve."""
+    """One part of the reserve, and how much of it each client address has drawn."""
 
     __slots__ = ("_by_host", "_drawn_bytes")
 
@@ -43,11 +43,11 @@ class _Pool:
         self._drawn_bytes = 0
 
     def left_bytes(self, size: int, host: str) -> int:
-        """What is left for an address, if the pool has this size. One address alone gets three quarters."""
+        """Return what is left for an address in a pool of `size` bytes. One address can draw three quarters."""
         return size - self._drawn_bytes - self._by_host[host] // 3
 
     def draw(self, host: str, size: int) -> None:
-        """Take so much, or give it back if it is below 0."""
+        """Draw `size` bytes, or refund them if `size` is negative."""
         self._drawn_bytes += size
         self._by_host[host] += size
         if not self._by_host[host]:
@@ -55,7 +55,7 @@ class _Pool:
 
 
 class _Drawn(NamedTuple):
-    """What one write has drawn for a znode, and how long a value that has paid for."""
+    """What one write was charged for a znode, and the length of the value that it paid for."""
 
     pool: _Pool
     host: str
@@ -65,19 +65,19 @@ class _Drawn(NamedTuple):
 
 
 class Reserve:
-    """Who has drawn what since the tree may not grow. `ReplicaState.reserve_bytes` is its size."""
+    """Tracks what was drawn since growth was first refused. The reserve's size is `ReplicaState.reserve_bytes`."""
 
     __slots__ = ("_by_path", "_by_session", "_new", "_newcomers", "_old", "_replica", "_sessions")
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
         self._old, self._new, self._sessions = _Pool(), _Pool(), _Pool()
-        self._newcomers: dict[int, str] = {}  # the sessions that have begun since, with their addresses
+        self._newcomers: dict[int, str] = {}  # The address of each session created since then.
         self._by_session: Counter[int] = Counter()
         self._by_path: dict[bytes, list[_Drawn]] = {}
 
     def admit(self, session_id: int, asker: Asker) -> bool:
-        """Whether a new session may begin. There is always room for some, or nobody could come to delete znodes."""
+        """Return whether a new session fits. Some always do, or no client could connect to delete znodes."""
         host = _host_of(asker)
         if self._sessions.left_bytes(max(self._replica.reserve_bytes, _SESSIONS_BYTES_MIN), host) < _SESSION_BYTES:
             return False
@@ -86,10 +86,10 @@ class Reserve:
         return True
 
     def demand(self, asker: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
-        """What these operations of one write cost, for `draw`. Raises SystemFailureError if that is too much."""
+        """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
         costs = [self._cost(each, asker.identities) for each in requests if type(each) is not CheckVersionRequest]
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
-            raise SystemFailureError  # The server is past its limit, and a checkpoint may keep the old value.
+            raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
         if size := sum(size for size, _ in costs):
             pool = self._pool_of(asker)
             left = pool.left_bytes(self._replica.reserve_bytes // 2, _host_of(asker))
@@ -98,7 +98,7 @@ class Reserve:
         return costs
 
     def draw(self, asker: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
-        """Book a write that has passed `demand`, and all other checks."""
+        """Charge for a write that has passed `check_costs` and all other checks."""
         pool, host = self._pool_of(asker), _host_of(asker)
         for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
             if size:
@@ -107,10 +107,10 @@ class Reserve:
                 pool.draw(host, size)
 
     def give_back(self, txn: Txn) -> None:
-        """Return what was drawn for the znodes that a txn deletes, and for the session that it ends."""
+        """Refund the charges for the znodes that a txn deletes, and for the session that it closes."""
         if isinstance(txn, CloseSessionTxn) and txn.session_id in self._newcomers:
             self._sessions.draw(self._newcomers.pop(txn.session_id), -_SESSION_BYTES)
-        # In a multi the last change of a znode counts: it may delete one, and create it again.
+        # Only a znode's last change counts, because a multi can delete and re-create it.
         last = {path: part for part in parts_of(txn) for path in paths_of(part) if path in self._by_path}
         for path, part in last.items():
             if isinstance(part, DeleteTxn | CloseSessionTxn):
@@ -124,7 +124,7 @@ class Reserve:
         return self._new if asker.is_local or asker.session_id in self._newcomers else self._old
 
     def _cost(self, request: object, identities: tuple[Identity, ...]) -> tuple[int, int]:
-        """The memory that an operation adds to the tree, and the length of the value that it writes."""
+        """Return the memory that an operation adds to the tree, and the length of the value that it writes."""
         acl_bytes = acls.MEMORY_PER_BYTE * stored_acl_bytes(request, identities)
         if isinstance(request, CreateRequest | CreateTtlRequest):
             data_bytes = len(request.data or b"")
