@@ -50,11 +50,11 @@ def low_limits() -> Iterator[None]:
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(requests, "SOFT_UNSENT_BYTES", 700)
-            patch.setattr(requests, "MUCH_WRITTEN_BYTES", 600)
-            patch.setattr(requests, "LOOK_EVERY", 4)
+            patch.setattr(requests, "HEAVY_WRITES_BYTES", 600)
+            patch.setattr(requests, "BACKPRESSURE_INTERVAL", 4)
             patch.setattr(limits, "DEFERRED_BYTES_MAX", 250)
             patch.setattr(limits, "WAITING_REQUESTS_MAX", 14)
-            patch.setattr(learning, "TOGETHER_BYTES", 200)
+            patch.setattr(learning, "FORWARD_BATCH_BYTES", 200)
             compiled.bind(Replica)
             yield
     finally:

@@ -118,16 +118,16 @@ class HistoryAsker(NamedTuple):
     def acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
         """Return the ACL of a visible znode, with its digests redacted unless the caller may see them."""
         acl = acl_of(then)
-        return acl if self._administers(acl, today) else acls.redact(acl)
+        return acl if self._has_admin(acl, today) else acls.redact(acl)
 
     def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
         """Return whether the caller may see the entire znode, including the digests in its ACL."""
         if self.sight(zxid, then, today) is not Sight.SHOWN:
             return False
         acl = acl_of(then)
-        return not any(entry.scheme == "digest" for entry in acl) or self._administers(acl, today)
+        return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, today)
 
-    def _administers(self, acl_then: tuple[Acl, ...], today: bytes | None) -> bool:
+    def _has_admin(self, acl_then: tuple[Acl, ...], today: bytes | None) -> bool:
         return self.is_super or (today is not None and self.may(acls.ADMIN, acl_then, acl_of(today)))
 
     # --- names --------------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ from zkstore.past.tree_at import RecordOf
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
-_KEPT: Final = 16
+_CACHE_SIZE: Final = 16  # The number of results in the cache.
 
 
 class TreeThen(Protocol):
@@ -40,7 +40,7 @@ class TreeThen(Protocol):
         """Yield (name, record) for a znode's children in order, starting after the name `after`."""
 
 
-class _Finding(NamedTuple):
+class _Result(NamedTuple):
     """The result for one tree and caller, valid at `zxid`. `obstacle` is a znode that the caller may not copy."""
 
     zxid: int
@@ -60,42 +60,42 @@ class Clearances:
         today: RecordOf,
     ) -> None:
         self._segments = segments
-        self._demand_sound = demand_sound
+        self._check_intact = demand_sound
         self._today = today
-        self._findings: dict[tuple[int, HistoryAsker], _Finding] = {}
+        self._results: dict[tuple[int, HistoryAsker], _Result] = {}
 
     def has_all(self, asker: HistoryAsker, view: TreeThen, end_zxid: int) -> bool:
         """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
         if asker.is_super:
             return True
         key = view.zxid, asker
-        finding = self._findings.pop(key, None)
-        obstacle = self._obstacle(asker, view, self._suspects(view, finding, end_zxid))
-        if finding is not None and finding.obstacle is not None and obstacle is None:
+        result = self._results.pop(key, None)
+        obstacle = self._find_obstacle(asker, view, self._candidates(view, result, end_zxid))
+        if result is not None and result.obstacle is not None and obstacle is None:
             # The known obstacle is gone, but there may be others.
-            obstacle = self._obstacle(asker, view, view.znodes())
-        self._demand_sound(view)
-        self._findings[key] = _Finding(end_zxid, obstacle)  # Reinserting keeps the dict in LRU order.
-        while len(self._findings) > _KEPT:
-            del self._findings[next(iter(self._findings))]
+            obstacle = self._find_obstacle(asker, view, view.znodes())
+        self._check_intact(view)
+        self._results[key] = _Result(end_zxid, obstacle)  # Reinserting keeps the dict in LRU order.
+        while len(self._results) > _CACHE_SIZE:
+            del self._results[next(iter(self._results))]
         return obstacle is None
 
-    def _suspects(self, view: TreeThen, finding: _Finding | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
+    def _candidates(self, view: TreeThen, result: _Result | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
         """Return the znodes to check. If the tree has any obstacle, one is expected among them."""
-        if finding is None:
+        if result is None:
             return view.znodes()
-        if finding.obstacle is not None:
-            changed = {finding.obstacle}
+        if result.obstacle is not None:
+            changed = {result.obstacle}
         else:
             try:
-                changed = self._changed(finding.zxid, end_zxid)
+                changed = self._changed_paths(result.zxid, end_zxid)
             except (DamageError, MovedOnError):
                 raise
             except StorageError:  # The log no longer reaches back that far.
                 return view.znodes()
         return [(path, record) for path in changed if (record := view.get(path)) is not None]
 
-    def _changed(self, after_zxid: int, end_zxid: int) -> set[bytes]:
+    def _changed_paths(self, after_zxid: int, end_zxid: int) -> set[bytes]:
         """Return the paths of znodes that were created, deleted or given a new ACL."""
         return {
             path
@@ -106,6 +106,8 @@ class Clearances:
             for path in paths_of(part)
         }
 
-    def _obstacle(self, asker: HistoryAsker, view: TreeThen, znodes: Iterable[tuple[bytes, bytes]]) -> bytes | None:
+    def _find_obstacle(
+        self, asker: HistoryAsker, view: TreeThen, znodes: Iterable[tuple[bytes, bytes]]
+    ) -> bytes | None:
         today, zxid = self._today, view.zxid
         return next((path for path, record in znodes if not asker.may_copy(zxid, record, today(path))), None)

@@ -20,10 +20,10 @@ from zkstore.wire.segment import Segment
 Guard = Callable[[str, str], Callable[..., None]]
 """The type of `server.memory.guard`, which aborts building a view before it exhausts memory."""
 
-_VIEWS_MAX: Final = 4
-_ATTEMPTS: Final = 10
+_VIEWS_MAX: Final = 4  # Each open view holds files and memory, so only a few are cached.
+_ATTEMPTS: Final = 10  # How often to reopen the files while waiting for a txn to appear in them.
 _PAUSE_S: Final = 0.01
-_SOURCE_S_MAX: Final = 5.0
+_SOURCE_S_MAX: Final = 5.0  # A source is reopened at this age, so that it reflects the current files.
 
 
 class Files:
@@ -67,11 +67,11 @@ class Files:
             if not self._stays_open:
                 self.tidy()
         if source is None:
-            source = self._source = self._opened(end_zxid)
+            source = self._source = self._open_source(end_zxid)
             self._opened_s = now_s
         return source
 
-    def _opened(self, zxid: int) -> Source:
+    def _open_source(self, zxid: int) -> Source:
         """Open a source that reaches `zxid`, which is on disk or about to be.
 
         This retries, because a reader can lag slightly behind the writer.
@@ -87,21 +87,21 @@ class Files:
 
     def view(self, zxid: int) -> View:
         """Return the tree at `zxid`. A zxid between two epochs gives the last tree of the earlier one."""
-        found = self._views.pop(zxid, None) or self._opened_view(zxid)
+        found = self._views.pop(zxid, None) or self._open_view(zxid)
         self._views[found[1].zxid] = found  # Reinserting keeps the dict in LRU order.
         while len(self._views) > _VIEWS_MAX:
             self._views.pop(next(iter(self._views)))[0].close()
-        _demand_sound(found[0])
+        _check_intact(found[0])
         return found[1]
 
-    def _opened_view(self, zxid: int) -> tuple[Source, View]:
+    def _open_view(self, zxid: int) -> tuple[Source, View]:
         """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
-        source = self._opened(zxid)
+        source = self._open_source(zxid)
         try:
             view = copy_context().run(self._guarded_view, source, zxid)
-            _demand_sound(source)
-            if view.zxid != zxid and _end_up_to(source, zxid) > view.zxid:
-                raise DamageError(f"the log leads to {view.zxid:#x} only")
+            _check_intact(source)
+            if view.zxid != zxid and _last_zxid_up_to(source, zxid) > view.zxid:
+                raise DamageError(f"the log only reaches {view.zxid:#x}")
         except BaseException:
             source.close()
             raise
@@ -114,12 +114,12 @@ class Files:
     def _guarded_view(self, source: Source, zxid: int) -> View:
         """Build a view under the memory guard: it holds every znode changed since a snapshot, which may not fit."""
         if self._guard is not None:
-            GUARD.set(self._guard("the tree of that moment", "Run the command on a copy of the data directory"))
+            GUARD.set(self._guard("the tree at that point in time", "Run the command on a copy of the data directory"))
         return source.view(zxid)
 
     def demand_sound(self, view: View) -> None:
         """Raise DamageError if what was read from the view may be incomplete."""
-        _demand_sound(self._views[view.zxid][0])
+        _check_intact(self._views[view.zxid][0])
 
     def crc_at(self, view: View) -> int:
         """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
@@ -139,25 +139,25 @@ class Files:
         source = self.newest(end_zxid)
         if after_zxid < source.facts.start.zxid:
             start = source.facts.start.zxid
-            raise StorageError(f"what came after {after_zxid:#x} is not kept: history begins at {start:#x}")
+            raise StorageError(f"the log after {after_zxid:#x} is not kept: history begins at {start:#x}")
         previous: int | None = None
         for segment in source.segments(after_zxid, end_zxid):
             if segment.prev_zxid != previous and (previous is not None or segment.prev_zxid > after_zxid):
-                _demand_sound(source)
-                raise StorageError(f"what came after {after_zxid:#x} is not kept any more")
+                _check_intact(source)
+                raise StorageError(f"the log after {after_zxid:#x} is not kept any more")
             previous = segment.last_zxid
             yield segment
-        _demand_sound(source)
-        if (after_zxid if previous is None else previous) < _end_up_to(source, end_zxid):
-            raise StorageError(f"what came after {after_zxid:#x} was dropped while it was read")
+        _check_intact(source)
+        if (after_zxid if previous is None else previous) < _last_zxid_up_to(source, end_zxid):
+            raise StorageError(f"the log after {after_zxid:#x} was dropped while it was read")
 
 
-def _demand_sound(source: Source) -> None:
+def _check_intact(source: Source) -> None:
     if source.damage:
         raise source.damage[0]
 
 
-def _end_up_to(source: Source, zxid: int) -> int:
+def _last_zxid_up_to(source: Source, zxid: int) -> int:
     """Return the last zxid in the log that is not after `zxid`, or 0 if there is none."""
     last = next(source.segments_back(zxid), None)
     return 0 if last is None else min(last.last_zxid, zxid)

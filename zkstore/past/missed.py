@@ -33,16 +33,16 @@ from zkstore.wire import mirror
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
-_PIECE_BYTES: Final = 1 << 20
-_LOOKED_AT_BYTES_MAX: Final = 16 << 20
-_NOTED_MAX: Final = 250_000
+_PIECE_BYTES: Final = 1 << 20  # A piece ends after this many bytes of segments that concern the mirror.
+_SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, to bound the time it takes.
+_RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
 
 
 def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker, today: RecordOf) -> Piece:
     """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None
-    size = looked_at = 0
+    size = scanned = 0
     for segment in files.segments(gap.after_zxid, gap.end_zxid):
         if last is None:
             _check_ticket(gap, segment)
@@ -50,28 +50,28 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker,
         if found := _steps(segment, gap.top):
             steps += found
             size += len(segment.data)
-        looked_at += len(segment.data)
-        if size > _PIECE_BYTES or looked_at > _LOOKED_AT_BYTES_MAX:
+        scanned += len(segment.data)
+        if size > _PIECE_BYTES or scanned > _SCAN_BYTES_MAX:
             break
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
     may_read = cache(partial(asker.may, acls.READ))
-    telling = Telling(gap.top, partial(past_acls.before, gap, today, may_read), may_read)
-    entries = telling.entries(steps)
-    if telling.opened:
+    builder = Telling(gap.top, partial(past_acls.before, gap, today, may_read), may_read)
+    entries = builder.entries(steps)
+    if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
     values = [entry for entry in entries if entry[0] in (mirror.CREATED, mirror.SET)]
     if any(entry[3] and entry[3] == stand_in(entry[3]) for entry in values):
         raise StorageError("values were forgotten")
-    told = values if gap.is_trusted else entries
-    if not (gap.is_trusted or asker.is_super or all(_is_of_the_living(entry, today) for entry in told)):
+    checked = values if gap.is_trusted else entries
+    if not (gap.is_trusted or asker.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not all(asker.resumes(path, gap.top, today) for path in {entry[2] for entry in told}):
+    if not all(asker.resumes(path, gap.top, today) for path in {entry[2] for entry in checked}):
         raise StorageError("znodes were closed to the client since")
     return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 
 
-def _is_of_the_living(entry: Entry, today: RecordOf) -> bool:
+def _znode_still_exists(entry: Entry, today: RecordOf) -> bool:
     # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
     return entry[0] != mirror.DELETED and lives_since(entry[1], today(entry[2]))
 
@@ -99,7 +99,7 @@ class PastAcls:
     def __init__(self, files: Files) -> None:
         self._files = files
         self._base_zxid = self._read_to = -1
-        self._noted: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
+        self._recorded: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
         self._count = 0
 
     def before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
@@ -111,10 +111,10 @@ class PastAcls:
         if record is not None and (stat := stat_of(record)).czxid <= zxid and not stat.aversion:
             return acl_of(record)
         if not self._base_zxid <= zxid <= self._read_to:
-            self._read_on(gap)
-        noted = self._noted.get(path, ())
-        if at := bisect_right(noted, zxid, key=itemgetter(0)):
-            return noted[at - 1][1]
+            self._scan_log(gap)
+        recorded = self._recorded.get(path, ())
+        if at := bisect_right(recorded, zxid, key=itemgetter(0)):
+            return recorded[at - 1][1]
         try:
             record = self._files.view(self._base_zxid).get(path)
         except StorageError as error:
@@ -127,22 +127,24 @@ class PastAcls:
             raise StorageError(f"the tree as of {zxid:#x} does not fit the log")
         return acl_of(record)
 
-    def _read_on(self, gap: Gap) -> None:
+    def _scan_log(self, gap: Gap) -> None:
         base_zxid = base_of(self._files.newest(gap.end_zxid).facts, gap.after_zxid)
         if base_zxid is None:
             raise StorageError(f"the tree as of {gap.after_zxid:#x} is not kept")
-        if not self._base_zxid <= base_zxid <= self._read_to or self._count > _NOTED_MAX:
+        if not self._base_zxid <= base_zxid <= self._read_to or self._count > _RECORDED_ACLS_MAX:
             self._base_zxid = self._read_to = base_zxid
-            self._noted, self._count = {}, 0
+            self._recorded, self._count = {}, 0
         for segment in self._files.segments(self._read_to, gap.after_zxid):
             for zxid, txn in enumerate(segments_.fields(segment), segment.first_zxid):
                 for part in txn[4] if txn[0] == MULTI else (txn,):
-                    if part[0] == SET_ACL or (part[0] in CREATES and (part[6] is not None or part[4] in self._noted)):
-                        self._note(zxid, part)
+                    if part[0] == SET_ACL or (
+                        part[0] in CREATES and (part[6] is not None or part[4] in self._recorded)
+                    ):
+                        self._record(zxid, part)
             self._read_to = segment.last_zxid
-            if self._count > _NOTED_MAX:
+            if self._count > _RECORDED_ACLS_MAX:
                 raise StorageError("too many ACLs were set since the last snapshot")
 
-    def _note(self, zxid: int, part: Sequence[Any]) -> None:
-        self._noted.setdefault(part[4], []).append((zxid, mirror_entries.acl_set_by(part)))
+    def _record(self, zxid: int, part: Sequence[Any]) -> None:
+        self._recorded.setdefault(part[4], []).append((zxid, mirror_entries.acl_set_by(part)))
         self._count += 1

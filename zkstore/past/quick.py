@@ -43,15 +43,15 @@ from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
-_LIKELY: Final = 1000
-_BIRTHS_MAX: Final = 2_000_000
-_FOLLOWED_MAX: Final = 4000
-KEPT_BYTES_MAX: Final = 64 << 20
-_MOVE_BYTES: Final = 16
-_NOTE_BYTES: Final = 100
-_LIFE_BYTES: Final = 600
+_PREFETCHED_CHILDREN_MAX: Final = 1000  # How many children of a listed znode are prefetched.
+_CACHED_CZXIDS_MAX: Final = 2_000_000  # The number of czxids that `ChildCreationIndex` may cache.
+_TRACED_MAX: Final = 4000  # Above this many znodes, a tracer drops those of earlier queries.
+KEPT_BYTES_MAX: Final = 64 << 20  # The memory limit for tracers. The next three constants are size estimates.
+_CHILD_CHANGE_BYTES: Final = 16
+_CHANGE_BYTES: Final = 100
+_INCARNATION_BYTES: Final = 600
 _BEGIN: Final = attrgetter("begin_zxid")
-_ANY: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
+_PLACEHOLDER: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 """A placeholder record for znodes that must exist, but whose contents do not matter."""
 _ZXID: Final = itemgetter(0)
 
@@ -68,8 +68,8 @@ class QuickTree:
         self.zxid = zxid
         self._now = now
         self._whole = whole
-        self._growth = growth
-        self._trail = trail
+        self._index = growth
+        self._tracer = trail
         self._known: dict[bytes, bytes | None] = {}
         self._grown: set[bytes] = set()
         self._names: dict[bytes, list[bytes]] = {}
@@ -81,19 +81,19 @@ class QuickTree:
 
     def expect(self, paths: Iterable[bytes]) -> None:
         """Look up these znodes in one batch, because they will be requested next."""
-        if left := self._not_grown(paths):
-            self._find(left, ())
+        if left := self._resolve_by_index(paths):
+            self._find_in_log(left, ())
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
         if path not in self._names:
-            self._not_grown((path,))
+            self._resolve_by_index((path,))
             record = self._known.get(path)
-            names = self._names_left(path, record) if record is not None and path in self._grown else None
+            names = self._names_from_current(path, record) if record is not None and path in self._grown else None
             if names is None:
                 # The caller will request these children next, so find them in the same scan of the log.
-                likely = [paths_.join(path, name) for name in self._now().names(path)[:_LIKELY]]
-                self._find([path, *self._not_grown(likely)], (path,))
+                likely = [paths_.join(path, name) for name in self._now().names(path)[:_PREFETCHED_CHILDREN_MAX]]
+                self._find_in_log([path, *self._resolve_by_index(likely)], (path,))
                 names = self._names[path] if path in self._names else self._whole().names(path)
             self._names[path] = names
         return self._names[path]
@@ -106,18 +106,18 @@ class QuickTree:
         """Yield a znode and its descendants in batches."""
         return self._whole().slices(below)
 
-    def _not_grown(self, paths: Iterable[bytes]) -> list[bytes]:
+    def _resolve_by_index(self, paths: Iterable[bytes]) -> list[bytes]:
         """Resolve the paths that `ChildCreationIndex` can, and return the others."""
         asked = [path for path in paths if path not in self._known]
-        if plain := [path for path in asked if not _is_counted_silently(path)]:
+        if plain := [path for path in asked if not _is_quota_stats(path)]:
             # The tracer's base may have been purged while the whole tree is still available.
             with suppress(StorageError):
-                grown = self._growth.records(plain, self.zxid, self._now(), self._trail.base())
+                grown = self._index.records(plain, self.zxid, self._now(), self._tracer.base())
                 self._known.update(grown)
                 self._grown.update(grown)
         return [path for path in asked if path not in self._known]
 
-    def _names_left(self, path: bytes, record: bytes) -> list[bytes] | None:
+    def _names_from_current(self, path: bytes, record: bytes) -> list[bytes] | None:
         """Return the children's names of a znode that has only gained children, or None if some were deleted since."""
         now = self._now()
         names, today = now.names(path), now.get(path)
@@ -125,13 +125,13 @@ class QuickTree:
             names = sorted(name for name, child in now.children(path) if records_.czxid_of(child) <= self.zxid)
         return names if len(names) == records_.stat_of(record).num_children else None
 
-    def _find(self, wanted: list[bytes], opened: tuple[bytes, ...]) -> None:
+    def _find_in_log(self, wanted: list[bytes], opened: tuple[bytes, ...]) -> None:
         """Scan the log for the `wanted` znodes, and for the children's names of the `opened` ones."""
         followed = [path for path in wanted if path != CONFIG and not path.startswith(QUOTA_ROOT + b"/")]
         try:
-            self._trail.follow(followed, self.zxid, opened=[path for path in opened if path in followed])
-            self._known.update((path, self._trail.record(path, self.zxid)) for path in followed)
-            self._names.update((path, self._trail.names(path, self.zxid)) for path in opened if path in followed)
+            self._tracer.follow(followed, self.zxid, opened=[path for path in opened if path in followed])
+            self._known.update((path, self._tracer.record(path, self.zxid)) for path in followed)
+            self._names.update((path, self._tracer.names(path, self.zxid)) for path in opened if path in followed)
         except (StorageError, LookupError):
             pass  # The log is damaged. Building the whole tree either works around that or reports it.
         if left := [path for path in wanted if path not in self._known]:
@@ -151,12 +151,12 @@ def base_of(facts: SourceFacts, zxid: int) -> int | None:
     return max(at for at in (reach.first_zxid, *images) if reach.first_zxid <= at <= zxid)
 
 
-def _is_counted_silently(path: bytes) -> bool:
+def _is_quota_stats(path: bytes) -> bool:
     """Return whether this is a quota's stats znode, whose data the server changes without updating its Stat."""
     return path.endswith(STATS_NAME) and path.startswith(QUOTA_ROOT)
 
 
-class _Births(NamedTuple):
+class _ChildCzxids(NamedTuple):
     """The sorted czxids of the children that a znode had at `zxid`. `czxid` is the znode's own."""
 
     czxid: int
@@ -169,8 +169,8 @@ class GrownZnodes:
 
     def __init__(self, looked_at_max: int) -> None:
         """A query reads at most `looked_at_max` children, and skips the znodes that would need more."""
-        self._looked_at_max = looked_at_max
-        self._births: dict[bytes, _Births] = {}
+        self._children_max = looked_at_max
+        self._by_parent: dict[bytes, _ChildCzxids] = {}
         self._size = 0
 
     def records(self, paths: Collection[bytes], zxid: int, now: TreeAt, base: TreeAt) -> dict[bytes, bytes]:
@@ -178,16 +178,16 @@ class GrownZnodes:
         now.expect(paths)
         found = {path: record for path in paths if (record := now.get(path)) is not None}
         base.expect(found)
-        left = self._looked_at_max
+        left = self._children_max
         for path, today in list(found.items()):
             stat = records_.stat_of(today)
             start = _start(stat, base, path)
-            came = stat.num_children - start.num_children
-            changes = (stat.aversion - start.aversion, stat.cversion - start.cversion - came)
+            added = stat.num_children - start.num_children
+            changes = (stat.aversion - start.aversion, stat.cversion - start.cversion - added)
             if max(stat.czxid, stat.mzxid) > zxid or any(changes):
                 del found[path]
             elif stat.pzxid > zxid:
-                births = self._births_of(path, stat, zxid, now, left)
+                births = self._child_czxids(path, stat, zxid, now, left)
                 if births is None or records_.counter_has_overflowed(today):
                     del found[path]
                     continue
@@ -201,8 +201,8 @@ class GrownZnodes:
                 found[path] = records_.with_stat(today, then)
         return found
 
-    def _births_of(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:
-        known = self._births.get(path)
+    def _child_czxids(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:
+        known = self._by_parent.get(path)
         if known is not None and known.czxid == stat.czxid and known.zxid >= zxid:
             return known.czxids  # Children created later do not matter, and none was deleted.
         if stat.num_children > left:
@@ -212,9 +212,9 @@ class GrownZnodes:
         if bisect_right(czxids, stat.pzxid) != stat.num_children:
             return None  # The running server has deleted some in the meantime.
         self._size += len(czxids) - (0 if known is None else len(known.czxids))
-        self._births[path] = _Births(stat.czxid, as_of, czxids)
-        while self._size > _BIRTHS_MAX and len(self._births) > 1:
-            self._size -= len(self._births.pop(next(iter(self._births))).czxids)
+        self._by_parent[path] = _ChildCzxids(stat.czxid, as_of, czxids)
+        while self._size > _CACHED_CZXIDS_MAX and len(self._by_parent) > 1:
+            self._size -= len(self._by_parent.pop(next(iter(self._by_parent))).czxids)
         return czxids
 
 
@@ -238,8 +238,8 @@ class Trail:
         self.base = base
         self._segments = segments
         self._opened: set[bytes] = set()
-        self._lives: dict[bytes, list[Life]] = {}
-        self._living: dict[bytes, Life] = {}
+        self._incarnations: dict[bytes, list[Life]] = {}
+        self._current: dict[bytes, Life] = {}
         self._read_to = 0
         self.kept_bytes = 0
 
@@ -251,90 +251,95 @@ class Trail:
         if not (paths or opened):
             return
         if self.kept_bytes > KEPT_BYTES_MAX:
-            self._lives.clear()
-        if not (self._lives.keys() >= {*paths, *opened} and self._opened.issuperset(opened)):
-            known = self._lives.keys() if len(self._lives) + len(paths) <= _FOLLOWED_MAX else set()
+            self._incarnations.clear()
+        if not (self._incarnations.keys() >= {*paths, *opened} and self._opened.issuperset(opened)):
+            known = self._incarnations.keys() if len(self._incarnations) + len(paths) <= _TRACED_MAX else set()
             self._opened = {*opened, *(self._opened & known)}
             self._begin(sorted({*paths, *opened, *known}))
         try:
             if zxid > self._read_to:
-                self._read_on(zxid)
+                self._scan_log(zxid)
         except BaseException:
-            self._lives.clear()
+            self._incarnations.clear()
             raise
 
     def record(self, path: bytes, zxid: int) -> bytes | None:
         """Return the record of a traced znode at `zxid`."""
-        return self._life(path, zxid).record(zxid)
+        return self._incarnation_at(path, zxid).record(zxid)
 
     def names(self, path: bytes, zxid: int) -> list[bytes]:
         """Return the sorted names of an opened znode's children at `zxid`."""
-        life = self._life(path, zxid)
-        before = self.base().names(path) if life is self._lives[path][0] else []
-        moved = life.moved(zxid)
+        incarnation = self._incarnation_at(path, zxid)
+        before = self.base().names(path) if incarnation is self._incarnations[path][0] else []
+        moved = incarnation.moved(zxid)
         if not moved:
             return before
         stayed = [name for name in before if name not in moved]
         return sorted(stayed + [name for name, is_there in moved.items() if is_there])
 
-    def _life(self, path: bytes, zxid: int) -> Life:
-        lives = self._lives[path]
-        return lives[bisect_right(lives, zxid, key=_BEGIN) - 1]
+    def _incarnation_at(self, path: bytes, zxid: int) -> Life:
+        incarnations = self._incarnations[path]
+        return incarnations[bisect_right(incarnations, zxid, key=_BEGIN) - 1]
 
     # --- reading ------------------------------------------------------------------------------------
 
     def _begin(self, paths: Collection[bytes]) -> None:
         base = self.base()
         base.expect(paths)
-        self._lives.clear()
-        self._living.clear()
+        self._incarnations.clear()
+        self._current.clear()
         self._read_to, self.kept_bytes = base.zxid, 0
         for path in paths:
             self._start(path, base.zxid, base.get(path))
 
     def _start(self, path: bytes, zxid: int, start: Any) -> None:
-        life = Life(path, zxid, start, has_names=path in self._opened)
-        self._lives.setdefault(path, []).append(life)
-        self._living[b"" if path == ROOT else path] = life
+        incarnation = Life(path, zxid, start, has_names=path in self._opened)
+        self._incarnations.setdefault(path, []).append(incarnation)
+        self._current[b"" if path == ROOT else path] = incarnation
 
-    def _read_on(self, zxid: int) -> None:
-        living, read_to = self._living, self._read_to
+    def _scan_log(self, zxid: int) -> None:
+        current, read_to = self._current, self._read_to
         for segment in self._segments(read_to, zxid):
             for at, fields in enumerate(segments_.fields(segment), segment.first_zxid):
                 path = fields[4]
-                if type(path) is bytes and path not in living and path[: path.rfind(b"/")] not in living:
+                if type(path) is bytes and path not in current and path[: path.rfind(b"/")] not in current:
                     continue  # Skip early, because most txns concern other znodes.
                 if read_to < at <= zxid:
-                    self._note(at, fields)
+                    self._record_txn(at, fields)
         self._read_to = zxid
 
-    def _note(self, zxid: int, fields: tuple[Any, ...]) -> None:
+    def _record_txn(self, zxid: int, fields: tuple[Any, ...]) -> None:
         kind, path = fields[0], fields[4]
         if kind == MULTI:
             for part in path:
-                self._note(zxid, part)
+                self._record_txn(zxid, part)
         elif kind == CLOSE_SESSION:
             for each in path:
-                self._note_move(zxid, each, -1)
+                self._record_child_change(zxid, each, -1)
         elif kind == CREATE:
-            self._note_move(zxid, path, 1, fields)
+            self._record_child_change(zxid, path, 1, fields)
         elif kind == DELETE:
-            self._note_move(zxid, path, -1)
-        elif kind in {SET_DATA, SET_ACL} and (life := self._living.get(b"" if path == ROOT else path)) is not None:
+            self._record_child_change(zxid, path, -1)
+        elif (
+            kind in {SET_DATA, SET_ACL}
+            and (incarnation := self._current.get(b"" if path == ROOT else path)) is not None
+        ):
             txn: Any = segments_.txn(fields)
-            (life.note_set if kind == SET_DATA else life.note_acl)(zxid, txn)
-            self.kept_bytes += _NOTE_BYTES + len(fields[5] or b"")
+            (incarnation.note_set if kind == SET_DATA else incarnation.note_acl)(zxid, txn)
+            self.kept_bytes += _CHANGE_BYTES + len(fields[5] or b"")
         elif kind == CREATE_OVERFLOWING:
-            raise LookupError("a counter of sequential names has passed its end")
+            raise LookupError("a sequence counter has overflowed")
 
-    def _note_move(self, zxid: int, path: bytes, difference: int, made: tuple[Any, ...] | None = None) -> None:
-        parent = self._living.get(path[: path.rfind(b"/")])
+    def _record_child_change(
+        self, zxid: int, path: bytes, difference: int, made: tuple[Any, ...] | None = None
+    ) -> None:
+        parent = self._current.get(path[: path.rfind(b"/")])
         if parent is not None:
             parent.note_move(zxid, path, difference)
-            self.kept_bytes += _MOVE_BYTES if parent.names is None else _NOTE_BYTES
-        if path in self._living:
+            self.kept_bytes += _CHILD_CHANGE_BYTES if parent.names is None else _CHANGE_BYTES
+        if path in self._current:
             self._start(path, zxid, None if made is None else segments_.txn(made))
-            self.kept_bytes += _LIFE_BYTES
+            self.kept_bytes += _INCARNATION_BYTES
 
 
 class Life:
@@ -345,7 +350,7 @@ class Life:
         names: the children that were created or deleted, in order, or None if names are not needed.
     """
 
-    __slots__ = ("_acls", "_counts", "_moves", "_sets", "_start", "begin_zxid", "names", "path")
+    __slots__ = ("_acls", "_child_zxids", "_counts", "_sets", "_start", "begin_zxid", "names", "path")
 
     def __init__(self, path: bytes, begin_zxid: int, start: bytes | CreateTxn | None, *, has_names: bool) -> None:
         """`start` is the initial record or the txn that created the znode, or None if the znode did not exist."""
@@ -355,7 +360,7 @@ class Life:
         self._start = start
         self._sets: list[tuple[int, Change]] = []
         self._acls: list[tuple[int, Change]] = []
-        self._moves = array("q")
+        self._child_zxids = array("q")
         self._counts = array("q", (0,))
 
     def note_set(self, zxid: int, txn: Change) -> None:
@@ -368,24 +373,24 @@ class Life:
 
     def note_move(self, zxid: int, child: bytes, difference: int) -> None:
         """Record that a child was created (1) or deleted (-1)."""
-        self._moves.append(zxid)
+        self._child_zxids.append(zxid)
         self._counts.append(self._counts[-1] + difference)
         if self.names is not None:
             self.names.append(paths_.name_of(child))
 
     def record(self, zxid: int) -> bytes | None:
         """Return the record at a zxid within this incarnation, or None if the znode did not exist."""
-        start = self._begun()
+        start = self._initial_record()
         if start is None:
             return None
         changes = [each[bisect_right(each, zxid, key=_ZXID) - 1] for each in (self._sets, self._acls) if each]
         changes = [(at, txn) for at, txn in changes if at <= zxid]
         if changes:
-            tree = partial_tree({ROOT: _ANY, self.path: start}, {})
+            tree = partial_tree({ROOT: _PLACEHOLDER, self.path: start}, {})
             for at, txn in changes:
                 apply.change(tree, at, txn)
             start = tree.records[self.path]
-        moves = bisect_right(self._moves, zxid)
+        moves = bisect_right(self._child_zxids, zxid)
         if not moves:
             return start
         stat = records_.stat_of(start)
@@ -394,20 +399,20 @@ class Life:
             stat._replace(
                 cversion=wrap32(stat.cversion + moves),
                 num_children=stat.num_children + self._counts[moves],
-                pzxid=self._moves[moves - 1],
+                pzxid=self._child_zxids[moves - 1],
             ),
         )
 
     def moved(self, zxid: int) -> dict[bytes, bool]:
         """Map the name of each child created or deleted up to `zxid` to whether it existed at `zxid`."""
-        count = bisect_right(self._moves, zxid)
+        count = bisect_right(self._child_zxids, zxid)
         return {
             name: self._counts[number + 1] > self._counts[number]
             for number, name in enumerate((self.names or ())[:count])
         }
 
-    def _begun(self) -> bytes | None:
+    def _initial_record(self) -> bytes | None:
         if isinstance(self._start, CreateTxn):
-            tree = partial_tree({ROOT: _ANY, paths_.parent_of(self.path): _ANY}, {})
+            tree = partial_tree({ROOT: _PLACEHOLDER, paths_.parent_of(self.path): _PLACEHOLDER}, {})
             self._start = apply.create(tree, self.begin_zxid, self._start)
         return self._start

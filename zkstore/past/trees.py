@@ -23,12 +23,12 @@ from zkstore.past.tree_at import TreeAt, zxid_of
 from zkstore.storage.facts import ForgottenNote
 from zkstore.storage.lmdb_file.page_file import Rows
 
-_ROWS: Final = 1000
-_LISTS_MAX: Final = 32
+_BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
+_LISTS_MAX: Final = 32  # The number of cached lists of names.
 _TIME_MS: Final = re.compile("@[0-9]{1,19}")
-_QUICK_TREES_MAX: Final = 8
-_LOOKED_AT_IN_FILES_MAX: Final = 3_000
-_LOOKED_AT_IN_MEMORY_MAX: Final = 1_000_000
+_PARTIAL_TREES_MAX: Final = 8
+_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read, in files and in memory.
+_CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
 
 
 class TreeInMemory:
@@ -65,7 +65,7 @@ class TreeInMemory:
             return known[1]
         start = 1 if path == ROOT else len(path) + 1
         names = sorted(child[start:] for child in list(self._tree.children.get(path, ())))
-        if len(names) > _ROWS:
+        if len(names) > _BATCH_SIZE:
             self._known.pop(path, None)
             self._known[path] = version, names
             while len(self._known) > _LISTS_MAX:
@@ -87,8 +87,12 @@ class TreeInMemory:
         prefix = below + b"/"
         if below != ROOT:
             paths = [path for path in paths if path.startswith(prefix) or path == below]
-        for first in range(0, len(paths), _ROWS):
-            yield [(path, record) for path in paths[first : first + _ROWS] if (record := records.get(path)) is not None]
+        for first in range(0, len(paths), _BATCH_SIZE):
+            yield [
+                (path, record)
+                for path in paths[first : first + _BATCH_SIZE]
+                if (record := records.get(path)) is not None
+            ]
 
 
 class TreeInFiles:
@@ -99,15 +103,15 @@ class TreeInFiles:
         self._known = known
         self.zxid = view.zxid
         self.is_now = is_now
-        self._expected: dict[bytes, bytes | None] = {}
+        self._prefetched: dict[bytes, bytes | None] = {}
 
     def expect(self, paths: Iterable[bytes]) -> None:
         """Read these znodes in storage order, and cache them."""
-        self._expected = self._view.get_many(sorted(paths))
+        self._prefetched = self._view.get_many(sorted(paths))
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None."""
-        return self._expected[path] if path in self._expected else self._view.get(path)
+        return self._prefetched[path] if path in self._prefetched else self._view.get(path)
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
@@ -146,13 +150,13 @@ class Trees:
         self.place = place
         self._today = today
         self._files = Files(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
-        self._is_old = False
+        self._is_stale = False
         self._forgotten: list[ForgottenNote] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
         self._names_then: dict[tuple[int, bytes], list[bytes]] = {}
-        self._quick_trees: dict[int, QuickTree] = {}
-        self._trails: dict[int, Trail] = {}
-        self._growth = GrownZnodes(_LOOKED_AT_IN_FILES_MAX if today is None else _LOOKED_AT_IN_MEMORY_MAX)
+        self._partial_trees: dict[int, QuickTree] = {}
+        self._tracers: dict[int, Trail] = {}
+        self._child_index = GrownZnodes(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
         self._resolved: dict[str, int] = {}
 
     @property
@@ -170,31 +174,33 @@ class Trees:
         """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
         if not moment:
             return self.now()
-        return self._whole(self.resolve(moment))
+        return self._full_tree(self.resolve(moment))
 
     def quick(self, moment: str) -> TreeAt:
         """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
         if not moment:
             return self.now()
         zxid = self.resolve(moment)
-        if zxid not in self._quick_trees:
+        if zxid not in self._partial_trees:
             base_zxid = base_of(self.source().facts, zxid)
             if base_zxid is None:
-                return self._whole(zxid)  # Its error says which zxids are available.
-            trail = self._trail(base_zxid)
-            self._quick_trees[zxid] = QuickTree(zxid, self.now, lambda: self._whole(zxid), self._growth, trail)
-            while len(self._quick_trees) > _QUICK_TREES_MAX:
-                del self._quick_trees[next(iter(self._quick_trees))]
-        return self._quick_trees[zxid]
+                return self._full_tree(zxid)  # Its error says which zxids are available.
+            trail = self._tracer(base_zxid)
+            self._partial_trees[zxid] = QuickTree(
+                zxid, self.now, lambda: self._full_tree(zxid), self._child_index, trail
+            )
+            while len(self._partial_trees) > _PARTIAL_TREES_MAX:
+                del self._partial_trees[next(iter(self._partial_trees))]
+        return self._partial_trees[zxid]
 
-    def _trail(self, base_zxid: int) -> Trail:
-        trail = self._trails.pop(base_zxid, None) or Trail(lambda: self._whole(base_zxid), self._files.segments)
-        self._trails[base_zxid] = trail
-        while len(self._trails) > 1 and sum(each.kept_bytes for each in self._trails.values()) > KEPT_BYTES_MAX:
-            del self._trails[next(iter(self._trails))]
+    def _tracer(self, base_zxid: int) -> Trail:
+        trail = self._tracers.pop(base_zxid, None) or Trail(lambda: self._full_tree(base_zxid), self._files.segments)
+        self._tracers[base_zxid] = trail
+        while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
+            del self._tracers[next(iter(self._tracers))]
         return trail
 
-    def _whole(self, zxid: int) -> TreeAt:
+    def _full_tree(self, zxid: int) -> TreeAt:
         return TreeInFiles(self._files.view(zxid), self._names_then, is_now=False)
 
     def today(self, path: bytes) -> bytes | None:
@@ -220,14 +226,14 @@ class Trees:
             if found is None:
                 found = self.first_zxid
             elif found < end:  # Future txns cannot change this result.
-                self._keep(moment, found)
+                self._cache_resolved(moment, found)
             return min(found, end)
         return zxid_of(moment, end, self.source)
 
-    def _keep(self, moment: str, zxid: int) -> None:
+    def _cache_resolved(self, moment: str, zxid: int) -> None:
         """Cache a result. The web UI sends several queries per point in time, and searching the log dominates them."""
         self._resolved[moment] = zxid
-        while len(self._resolved) > _QUICK_TREES_MAX:
+        while len(self._resolved) > _PARTIAL_TREES_MAX:
             del self._resolved[next(iter(self._resolved))]
 
     @property
@@ -238,22 +244,22 @@ class Trees:
 
     def look_anew(self) -> None:
         """Make the next `refresh` drop all cached data, because `forget` has erased values."""
-        self._is_old = True
+        self._is_stale = True
 
     def renew(self) -> None:
         """Drop cached data that is out of date. Call this before reading files."""
         self._files.tidy()
         if not self.is_live:  # There is no server to call `invalidate` after `zkstore forget`.
             forgotten = self.source().facts.forgotten
-            self._is_old, self._forgotten = forgotten != self._forgotten, forgotten
-        if self._is_old:
-            self._is_old = False
+            self._is_stale, self._forgotten = forgotten != self._forgotten, forgotten
+        if self._is_stale:
+            self._is_stale = False
             self.close()
 
     def close(self) -> None:
         """Close all files, and drop what was cached from them."""
         self._files.close()
         self._names_then.clear()
-        self._quick_trees.clear()
-        self._trails.clear()
+        self._partial_trees.clear()
+        self._tracers.clear()
         self._resolved.clear()

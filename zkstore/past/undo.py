@@ -26,7 +26,7 @@ from zkstore.past.asker import HistoryAsker
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import Trees
 
-_WITH_LOG: Final = "Name a data directory, or a backup taken with --history"
+_NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 
 
 class Undo(NamedTuple):
@@ -48,11 +48,11 @@ def since(source: Source, top: bytes, zxid: int) -> Undo:
     This compares two trees, so it needs no log.
     """
     now, then = source.view(), source.view(zxid)
-    _demand_known(top, now, then, zxid)
+    _check_exists(top, now, then, zxid)
     # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
     differences = diff.differences(now.slices(top), then.slices(top), has_stats=True, has_ephemerals=True)
     changes = (RecordChange(each.path, each.before, each.after) for each in differences)
-    return Undo(planner.plan(filter(_is_undone, changes)), zxid)
+    return Undo(planner.plan(filter(_needs_undo, changes)), zxid)
 
 
 class LiveUndo(NamedTuple):
@@ -77,7 +77,7 @@ class LiveUndo(NamedTuple):
         now, then = trees.now(), trees.at(moment)
         if not self.asker.is_super:
             self.asker.record(now, self.top, trees.today)
-        _demand_known(self.top, now, then, then.zxid)
+        _check_exists(self.top, now, then, then.zxid)
         if then.zxid < trees.source().facts.start.zxid:
             raise StorageError("the log does not reach back to that moment; choose a later moment")
         paths = walk.touched_paths(trees.source(), self.top, then.zxid, trees.end_zxid)
@@ -97,13 +97,13 @@ class LiveUndo(NamedTuple):
         }
         undone = _changes(now, then, _with_missing_parents(now, then, paths))
         if not self.asker.is_super:
-            self._demand_visible(now, then, undone)
+            self._check_visible(now, then, undone)
         changes.update((change.path, change) for change in undone)
         plan = planner.plan(sorted(changes.values(), key=_order_of_creation))
         planner.demand_childless(plan.changes)
         return Undo(plan, then.zxid)
 
-    def _demand_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
+    def _check_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
         """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
         asker = self.asker
         open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
@@ -124,7 +124,7 @@ def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
     if txn is None:
         if source.facts.first_time_ms is None:
             known = f"there is no log here, so nothing is known of what a txn changed{source.elsewhere}"
-            raise StorageError(known, advice=_WITH_LOG)
+            raise StorageError(known, advice=_NO_LOG_ADVICE)
         first, last = zxids.text(source.facts.start.zxid + 1), zxids.text(source.facts.end.zxid)
         raise StorageError(
             f"there is no txn {zxids.text(zxid)} here; the log holds {first} to {last}{source.elsewhere}"
@@ -139,16 +139,16 @@ def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
     return paths
 
 
-def _demand_known(top: bytes, now: TreeAt | View, then: TreeAt | View, zxid: int) -> None:
+def _check_exists(top: bytes, now: TreeAt | View, then: TreeAt | View, zxid: int) -> None:
     if now.get(top) is None and then.get(top) is None:
         raise StorageError(f"there is no {text_of(top)}, neither at {zxids.text(zxid)} nor at {zxids.text(now.zxid)}")
 
 
 def _changes(now: TreeAt | View, then: TreeAt | View, paths: Iterable[bytes]) -> list[RecordChange]:
-    return [change for path in paths if _is_undone(change := RecordChange(path, now.get(path), then.get(path)))]
+    return [change for path in paths if _needs_undo(change := RecordChange(path, now.get(path), then.get(path)))]
 
 
-def _is_undone(change: RecordChange) -> bool:
+def _needs_undo(change: RecordChange) -> bool:
     """Return whether the znode differs and is not maintained by the server."""
     is_there_still = change.now is not None and change.then is not None
     return change.now != change.then and not quota_paths.is_beyond_undo(change.path, is_there_still=is_there_still)

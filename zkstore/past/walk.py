@@ -50,10 +50,10 @@ EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
     CloseSessionTxn: EventType.NODE_DELETED,
 }
 
-_NOBODY: Final = (Acl(0, "world", "anyone"),)
-_LOOKED_AT_BYTES_MAX: Final = 16 << 20
-_EVENT_BYTES: Final = 24
-_SEGMENTS_FOR_ORIGINS: Final = 5_000
+_DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
+_LOOKED_AT_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
+_EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
+_SEGMENTS_FOR_ORIGINS: Final = 5_000  # How many older segments are searched for origin records.
 
 
 def touched(txn: Txn, top: bytes) -> list[tuple[Txn, bytes]]:
@@ -67,16 +67,16 @@ def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) ->
 
 
 def heard(
-    zxid: int, changes: list[tuple[Txn, bytes]], hearing: Hearing | HearingBack | None
+    zxid: int, changes: list[tuple[Txn, bytes]], event_filter: Hearing | HearingBack | None
 ) -> list[tuple[Txn, bytes]]:
     """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
-    if hearing is None or not changes:
+    if event_filter is None or not changes:
         return changes
     if len(changes) == 1:
-        return changes if hearing.hears(zxid, changes[0][1]) else []
+        return changes if event_filter.hears(zxid, changes[0][1]) else []
     # Changes that precede a create in the same txn belong to an earlier znode with that path.
     created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, CreateTxn)}
-    paths = {path for path in {path for _, path in changes} if hearing.hears(zxid, path)}
+    paths = {path for path in {path for _, path in changes} if event_filter.hears(zxid, path)}
     return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
 
 
@@ -106,36 +106,41 @@ class Hearing:
     def _acl_then(self, path: bytes) -> tuple[Acl, ...]:
         if path not in self._acls:
             before = self._before(path)
-            self._acls[path] = _NOBODY if before is None else acl_of(before)
+            self._acls[path] = _DENY_ALL if before is None else acl_of(before)
         return self._acls[path]
 
 
 def events(
-    segments: Iterable[Segment], after_zxid: int, end_zxid: int, top: bytes, hearing: Hearing | None, answer_bytes: int
+    segments: Iterable[Segment],
+    after_zxid: int,
+    end_zxid: int,
+    top: bytes,
+    event_filter: Hearing | None,
+    answer_bytes: int,
 ) -> tuple[list[Event], int, int]:
     """List the events at or below `top` after `after_zxid`, without splitting a txn.
 
     Return the events, the zxid up to which they are complete, and `end_zxid`.
     """
     listed: list[Event] = []
-    size = looked_at = 0
+    size = scanned = 0
     for segment in segments:
-        looked_at += len(segment.data)
+        scanned += len(segment.data)
         # This shortcut must not affect where a response ends, or it would reveal whether hidden znodes contain the
         # bytes of `top`.
         may_concern = top in segment.data or is_at_or_below(CONFIG, top)
         for zxid, txn in enumerate(segments_.txns(segment) if may_concern else (), segment.first_zxid):
             if not after_zxid < zxid <= end_zxid:
                 continue
-            if hearing is not None:
-                hearing.go_to(txn)
+            if event_filter is not None:
+                event_filter.go_to(txn)
             watched = [each for each in touched(txn, top) if type(each[0]) in EVENT_TYPES]
-            for part, path in heard(zxid, watched, hearing):
+            for part, path in heard(zxid, watched, event_filter):
                 listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
                 size += len(path) + _EVENT_BYTES
             if size > answer_bytes:
                 return listed, zxid, end_zxid
-        if looked_at > _LOOKED_AT_BYTES_MAX:
+        if scanned > _LOOKED_AT_BYTES_MAX:
             return listed, min(segment.last_zxid, end_zxid), end_zxid
     return listed, max(after_zxid, end_zxid), end_zxid
 
@@ -206,16 +211,16 @@ class HearingBack:
         return self._asker.hears(zxid, path, ROOT, self._trees.today, partial(self._acl_then, zxid))
 
     def _acl_then(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
-        if path not in self._passed and path not in self._set_after_the_end:
+        if path not in self._passed and path not in self._acls_set_later:
             return None
         if path not in self._acls:
             then = None
             with suppress(StorageError):  # The log may reach further back than the oldest available tree.
                 then = self._trees.quick(zxids.text(zxid)).get(path)
-            self._acls[path] = _NOBODY if then is None else acl_of(then)
+            self._acls[path] = _DENY_ALL if then is None else acl_of(then)
         return self._acls[path]
 
     @cached_property
-    def _set_after_the_end(self) -> set[bytes]:
+    def _acls_set_later(self) -> set[bytes]:
         newer = self._trees.source().txns(self._end_zxid, self._trees.end_zxid)
         return {part.path for _, txn in newer for part in parts_of(txn) if isinstance(part, SetAclTxn)}

@@ -7,7 +7,7 @@ _Forward = TypeVar("_Forward")
 
 @type_check_only
 class Passes(Protocol):
-    """What the module offers. This room lies below those whose objects it is given, so it cannot name their types."""
+    """The extension's interface. It cannot name its arguments' types, because they belong to higher packages."""
 
     source_crc: int
     def bind(self, **names: object) -> None: ...

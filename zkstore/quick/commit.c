@@ -1,10 +1,11 @@
-/* Applying and answering a segment's sets and plain creates, as `Commits.commit` and `model.apply` do; and the change
- * of the tree's digest. Where a function returns NULL, nothing has happened, and Python takes the txn. */
+/* Applies a segment's setData txns and plain creates and replies to them, as `Commits.commit` and `model.apply` do.
+ * Also computes the change of the tree's digest. A function that returns NULL has changed nothing, and Python then
+ * handles the txn. */
 #include "objects.h"
 
-enum { KIND, TIME_MS = 3, PATH, DATA, ACL, OWNER }; /* of a SetDataTxn or a CreateTxn */
+enum { KIND, TIME_MS = 3, PATH, DATA, ACL, OWNER }; /* fields of a SetDataTxn or CreateTxn */
 
-/* A record with this data and room for a Stat, which `tail` follows. */
+/* Allocate a record of `data`, an uninitialized Stat and `tail`. `*stat` is set to point at the Stat. */
 static PyObject *new_record(Span data, Span tail, char **stat) {
     PyObject *record = bytes_of(NULL, 4 + data.size + STAT_BYTES + tail.size);
     if (!record) return NULL;
@@ -25,10 +26,10 @@ static void put(PyObject *tree, PyObject *path, PyObject *before, PyObject *afte
 static void retire(PyObject *replica, PyObject *path, PyObject *zxid) {
     PyObject *prospects = GET(GET(replica, Replica, outstanding), Outstanding, prospects);
     PyObject *last = find(prospects, path);
-    if (last && (last == py.NEWBORN || number(field(last, 0)) == number(zxid))) PyDict_DelItem(prospects, path);
+    if (last && (last == py.NEW_ZNODE || number(field(last, 0)) == number(zxid))) PyDict_DelItem(prospects, path);
 }
 
-/* A record that is up to date, as only long ones may not be (`model.late_counts`). */
+/* Return a znode's record, or NULL if it is long, because long ones may be out of date (`model.late_counts`). */
 static PyObject *short_record(PyObject *tree, PyObject *path) {
     PyObject *record = find(GET(tree, Tree, records), path);
     return record && stat_at(span(record)) && span(record).size <= number(py.LONG_BYTES) ? record : NULL;
@@ -95,7 +96,7 @@ static PyObject *apply_create(PyObject *replica, PyObject *commits, PyObject *tx
     return ref(record);
 }
 
-/* The znode's new record, once its watchers are told. */
+/* Apply a txn, fire its watches, and return the znode's new record. */
 static PyObject *apply(PyObject *replica, PyObject *commits, PyObject *txn, PyObject *zxid) {
     int64_t kind = number(field(txn, KIND));
     if ((kind != TXN_SET_DATA && kind != TXN_CREATE) || field(txn, DATA) == Py_None) return NULL;
@@ -103,9 +104,9 @@ static PyObject *apply(PyObject *replica, PyObject *commits, PyObject *txn, PyOb
     return (kind == TXN_SET_DATA ? apply_set : apply_create)(replica, commits, txn, zxid);
 }
 
-/* --- answers --------------------------------------------------------------------------------------------------- */
+/* --- replies --------------------------------------------------------------------------------------------------- */
 
-/* Answered writes that took equally long, and are not counted yet. */
+/* A run of completed writes with equal latency, not yet added to the stats. */
 typedef struct { int64_t count, latency_ms; } Run;
 
 static void count_run(PyObject *replica, Run *run) {
@@ -115,9 +116,9 @@ static void count_run(PyObject *replica, Run *run) {
     run->count = 0;
 }
 
-/* The gets that waited for a write, as `answers.answer_deferred`, which gets the first that is not plain. */
+/* Serve the getData requests queued behind a write. Python takes over at the first one that is not plain. */
 static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *waiting, int64_t zxid) {
-    enum { XID, OPCODE, BODY, ANSWER_BYTES = 4 }; /* of a Deferred */
+    enum { XID, OPCODE, BODY, ANSWER_BYTES = 4 }; /* fields of a Deferred */
     for (PyObject *next; !PyErr_Occurred() && (next = end_of(waiting, 0)) && !IS(next, Proposal);) {
         PyObject *tree = GET(replica, Replica, tree), *record = NULL;
         bool is_get = IS(next, Deferred) && number(field(next, OPCODE)) == OP_GET_DATA;
@@ -137,7 +138,7 @@ static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *wa
     }
 }
 
-/* `answers.answer_proposal` */
+/* Reply to an applied write, as `replies.reply_to_write` does. */
 static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record, PyObject *zxid, Run *run) {
     OWNED PyObject *conversation = ref(GET(proposal, Proposal, conversation));
     if (!IS(conversation, Conversation) || GET(conversation, Conversation, state) == py.ENDED) return;
@@ -174,7 +175,7 @@ static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record
     answer_reads(replica, conversation, waiting, number(zxid));
 }
 
-/* commit_all(replica, commits, proposals, first_zxid): `commits.commit` gets the others. */
+/* commit_all(replica, commits, proposals, first_zxid): txns without a fast path go to `commits.commit`. */
 PASS(commit_all) {
     TAKES(4);
     PyObject *replica = arguments[0], *commits = arguments[1];

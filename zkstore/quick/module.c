@@ -1,9 +1,9 @@
-/* The module `_passes`: its functions, and `bind`, by which Python shows its classes and constants. */
+/* The extension module: its function table, and `bind`, through which Python passes its classes and constants. */
 #include "objects.h"
 #include <structmember.h>
 
 #ifndef SOURCE_CRC
-#define SOURCE_CRC 0 /* The build computes it; `quick` refuses a binary whose figure is not that of the source. */
+#define SOURCE_CRC 0 /* The build sets this. The loader rejects a binary that does not match the sources. */
 #endif
 
 struct Bound py;
@@ -15,11 +15,11 @@ static Py_ssize_t offset_of(PyObject *class, const char *name) {
     OWNED PyObject *slot = PyType_Check(class) ? PyObject_GetAttrString(class, name) : NULL;
     if (slot && Py_IS_TYPE(slot, &PyMemberDescr_Type) && ((PyMemberDescrObject *)slot)->d_member->type == T_OBJECT_EX)
         return ((PyMemberDescrObject *)slot)->d_member->offset;
-    PyErr_Format(PyExc_TypeError, "%R has no slot %s, which the compiled passes use", class, name);
+    PyErr_Format(PyExc_TypeError, "%R has no slot %s, which the C extension uses", class, name);
     return 0;
 }
 
-/* bind(**names): each room names what it has. Nothing is bound if a name is unknown or a class lacks a slot. */
+/* bind(**names): each package binds its own names. Nothing is bound if a name is unknown or a class lacks a slot. */
 static PyObject *bind_names(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(positional), PyObject *names) {
     struct Bound given = {0};
     struct Offsets found = offsets;

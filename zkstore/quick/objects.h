@@ -1,12 +1,13 @@
-/* What the passes know of the server's Python objects, and the few ways in which they touch them.
+/* The server's Python classes as the extension sees them, and the helpers for accessing their instances.
  *
- * No state lives in C: the passes read and write the objects' __slots__ in place. `bind` asks the classes where those
- * are, and every access checks the object's class.
+ * The C code keeps no state of its own: it reads and writes the objects' __slots__ in place. `bind` looks up the
+ * slots' offsets, and every access checks the object's class.
  *
- * Errors stick. A helper that fails leaves the exception set and returns NULL or -1; a helper that is given NULL does
- * the same, and none runs Python code while an exception is set. So a pass asks PyErr_Occurred once for each item.
- * A parameter named `made` hands its reference over. All other references are borrowed unless they are OWNED.
- */
+ * Errors are sticky. A helper that fails leaves the exception set and returns NULL or -1. A helper that is given
+ * NULL does the same, and none runs Python code while an exception is set. So a loop checks PyErr_Occurred once per
+ * item.
+ *
+ * A parameter named `made` steals its reference. All other references are borrowed unless they are declared OWNED. */
 #pragma once
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
@@ -18,9 +19,9 @@
 #define NAMES(X) \
     X(Connection) X(Conversation) X(Deferred) X(Figures) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
     X(Proposal) X(Remote) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(LateCounts) X(Watches) \
-    X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEWBORN) X(UNKNOWN_TXN) X(FORWARD) \
-    X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(LOOK_EVERY) \
-    X(SOFT_UNSENT_BYTES) X(MUCH_WRITTEN_BYTES) X(DEFERRED_BYTES_MAX) X(TOGETHER_BYTES) \
+    X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) X(UNKNOWN_TXN) X(FORWARD) \
+    X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(BACKPRESSURE_INTERVAL) \
+    X(SOFT_UNSENT_BYTES) X(HEAVY_WRITES_BYTES) X(DEFERRED_BYTES_MAX) X(FORWARD_BATCH_BYTES) \
     X(answer_deferred) X(is_blocked) X(crc32)
 
 #define SLOTS(X) \
@@ -56,11 +57,11 @@ extern struct Bound { NAMES(AS_OBJECT) } py;
 extern struct Offsets { SLOTS(AS_OFFSET) } offsets;
 extern struct Methods { METHODS(AS_OBJECT) } methods;
 
-/* Numbers that the protocol and the log have fixed for ever. */
+/* Constants of the protocol and the log format, which never change. */
 enum { OP_CREATE = 1, OP_GET_DATA = 4, OP_SET_DATA = 5, OP_CREATE2 = 15 };
-enum { TXN_CREATE = 3, TXN_SET_DATA = 5, NEW_VERSION = 6 }; /* two kinds of txns, and a field of the second */
+enum { TXN_CREATE = 3, TXN_SET_DATA = 5, NEW_VERSION = 6 }; /* two txn kinds, and a field index of a setData txn */
 enum { REPLY_BYTES = 20, STAT_BYTES = 68 };
-enum { CZXID, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, CVERSION = 36 }; /* where they are in a Stat */
+enum { CZXID, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, CVERSION = 36 }; /* offsets in a Stat */
 enum { DATA_LENGTH = 52, CHILDREN = 56, PZXID = 60 };
 
 /* --- references ------------------------------------------------------------------------------------------------ */
@@ -105,7 +106,7 @@ static inline void slot_set(PyObject *object, PyObject *class, Py_ssize_t offset
     }
 }
 
-/* An instance whose slots are still to be set. */
+/* Allocate an instance. The caller must set its slots. */
 static inline PyObject *instance(PyObject *class) {
     return class ? TYPE(class)->tp_alloc(TYPE(class), 0) : unexpected(NULL, "a bound class");
 }
@@ -117,7 +118,7 @@ static inline PyObject *instance(PyObject *class) {
 
 static inline int64_t number(PyObject *object) {
     if (!object || !PyLong_Check(object)) return unexpected(object, "int"), -1;
-    return sizeof(long) == 8 ? PyLong_AsLong(object) : PyLong_AsLongLong(object); /* The first is twice as quick. */
+    return sizeof(long) == 8 ? PyLong_AsLong(object) : PyLong_AsLongLong(object); /* The former is faster. */
 }
 
 typedef struct { const char *at; Py_ssize_t size; } Span;
@@ -133,7 +134,7 @@ static inline int32_t read32(const char *at) { uint32_t big; memcpy(&big, at, 4)
 static inline void write32(char *at, int64_t value) { uint32_t big = htobe32((uint32_t)value); memcpy(at, &big, 4); }
 static inline void write64(char *at, int64_t value) { uint64_t big = htobe64((uint64_t)value); memcpy(at, &big, 8); }
 
-/* Where the Stat begins in a znode's record (`model.record`); 0 if the record is too short for one. */
+/* Return the offset of the Stat in a znode's record (`model.record`), or 0 if the record is too short. */
 static inline Py_ssize_t stat_at(Span record) {
     Py_ssize_t length = record.size < 4 ? 0 : Py_MAX(read32(record.at), 0);
     return length <= record.size - 4 - STAT_BYTES ? 4 + length : 0;
@@ -153,7 +154,7 @@ static inline PyObject *tuple_of(PyObject **made, Py_ssize_t count) {
     return tuple;
 }
 
-/* A NamedTuple of these fields. */
+/* Build a NamedTuple from a tuple of its fields. */
 static inline PyObject *named(PyObject *class, PyObject *made) {
     OWNED PyObject *arguments = TUPLE(made);
     if (!class || !PyType_Check(class) || !PyType_FastSubclass(TYPE(class), Py_TPFLAGS_TUPLE_SUBCLASS))
@@ -170,7 +171,7 @@ static inline Py_ssize_t size_of(PyObject *container) { return container ? PyObj
 static inline void append(PyObject *list, PyObject *item) { if (list && item) PyList_Append(list, item); }
 
 static inline PyObject *find(PyObject *dict, PyObject *key) {
-    bool is_empty = !dict || (PyDict_CheckExact(dict) && !PyDict_GET_SIZE(dict)); /* as most that are asked are */
+    bool is_empty = !dict || (PyDict_CheckExact(dict) && !PyDict_GET_SIZE(dict)); /* the common case */
     return key && !is_empty ? PyDict_GetItemWithError(dict, key) : NULL;
 }
 
@@ -183,13 +184,13 @@ static inline PyObject *keep(PyObject *dict, PyObject *key, PyObject *value) {
     return dict && key && value ? PyDict_SetDefault(dict, key, value) : NULL;
 }
 
-/* An end of a deque, 0 or -1, which keeps it alive; NULL if it is empty. */
+/* Return a borrowed reference to the first (0) or last (-1) item of a deque, or NULL if it is empty. */
 static inline PyObject *end_of(PyObject *deque, Py_ssize_t index) {
     OWNED PyObject *item = size_of(deque) > 0 ? PySequence_GetItem(deque, index) : NULL;
     return item;
 }
 
-/* --- calls of Python, which may change any slot: what was borrowed from one is to be read again ------------------ */
+/* --- calls into Python, which may change any slot, so borrowed references must be read again afterwards ---------- */
 
 #define ARGUMENTS(...) (PyObject *[]){__VA_ARGS__}, sizeof((PyObject *[]){__VA_ARGS__}) / sizeof(PyObject *)
 #define ASK(function, ...) call(function, NULL, ARGUMENTS(__VA_ARGS__))
@@ -205,7 +206,7 @@ static inline PyObject *call(PyObject *function, PyObject *method, PyObject **ar
     return function ? PyObject_Vectorcall(function, arguments, count, NULL) : unexpected(NULL, "a bound function");
 }
 
-/* --- what the files share -------------------------------------------------------------------------------------- */
+/* --- shared by the source files ---------------------------------------------------------------------------------- */
 
 #define PASS(name) PyObject *name(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 #define TAKES(wanted) if (count != (wanted)) return PyErr_Format(PyExc_TypeError, "expected %d arguments", wanted)
@@ -216,7 +217,7 @@ PASS(serve_all); PASS(take_forwards);                       /* requests.c */
 PASS(commit_all); PASS(sum_up);                             /* commit.c */
 PASS(pack_txns);                                            /* segment.c */
 
-/* One answer without an error: its header, and a body of two parts. */
+/* Queue a successful reply whose body consists of two parts. */
 static inline void answer(PyObject *conversation, int64_t xid, int64_t zxid, Span first, Span second) {
     Py_ssize_t size = REPLY_BYTES + first.size + second.size;
     OWNED PyObject *frame = bytes_of(NULL, size);
@@ -232,7 +233,7 @@ static inline void answer(PyObject *conversation, int64_t xid, int64_t zxid, Spa
 
 static const Span NOTHING = {"", 0};
 
-/* The record of a znode that anybody may read, and that is short enough to be copied; else NULL. */
+/* Return a znode's record if anybody may read it and it is short enough to copy, or else NULL. */
 static inline PyObject *plain_record(PyObject *tree, Span path) {
     OWNED PyObject *key = bytes_of(path.at, path.size);
     PyObject *record = find(GET(tree, Tree, records), key);

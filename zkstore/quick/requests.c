@@ -1,15 +1,15 @@
-/* Requests to answers and proposals, as `requests.serve`, `Leading.propose_set`, `propose_create` and `_take_forward`,
- * and `Learning._forward` make them. Each function looks first and changes afterwards: where it returns false or NULL,
- * nothing has happened, and Python takes the request from there. */
+/* Turns requests into replies and proposals, as `requests.serve`, `Leading.propose_set`, `propose_create`,
+ * `_take_forward` and `Learning._forward` do. Each function checks first and modifies afterwards. If it returns
+ * false or NULL, it has changed nothing, and Python handles the request. */
 #include "objects.h"
 
 typedef struct {
-    PyObject *asker, *session_id; /* a Conversation or a Remote */
+    PyObject *asker, *session_id; /* the requester is a ClientConnection or a Remote */
     int32_t xid, opcode;
     Span body;
 } Request;
 
-/* The string or buffer at the start of `rest`, which moves past it. `at` is NULL for a null one, or one that is cut. */
+/* Consume the string or buffer at the start of `rest`. The result's `at` is NULL if it is null or truncated. */
 static Span take_buffer(Span *rest) {
     Py_ssize_t length = rest->size < 4 ? -1 : read32(rest->at);
     if (length < 0 || length > rest->size - 4) return (Span){NULL, 0};
@@ -35,10 +35,10 @@ static PyObject *new_proposal(PyObject *replica, const Request *request, PyObjec
 
 /* --- the leader ------------------------------------------------------------------------------------------------ */
 
-/* What a set and a create begin with, and the `rest` of the body. */
+/* The path and data with which both setData and create start, and the `rest` of the body. */
 typedef struct { Span name, value, rest; } Write;
 
-/* The version of a znode with the open ACL that nothing is under way for; else -1. */
+/* Return the version of a znode that has the open ACL and no change record, or else -1. */
 static int64_t plain_version(PyObject *tree, PyObject *outstanding, PyObject *path) {
     PyObject *record = find(GET(tree, Tree, records), path);
     if (!record || !stat_at(span(record)) || same(span(path), span(py.CONFIG))) return -1;
@@ -46,7 +46,7 @@ static int64_t plain_version(PyObject *tree, PyObject *outstanding, PyObject *pa
     return read32(span(record).at + stat_at(span(record)) + VERSION);
 }
 
-/* The txn of a set of a znode with the open ACL, which only sets are under way for. */
+/* Build the txn of a setData, if the znode has the open ACL and no outstanding changes other than setData. */
 static PyObject *prepare_set(PyObject *replica, const Request *request, Write write) {
     Span name = write.name, value = write.value, rest = write.rest;
     PyObject *tree = GET(replica, Replica, tree), *outstanding = GET(replica, Replica, outstanding);
@@ -63,7 +63,7 @@ static PyObject *prepare_set(PyObject *replica, const Request *request, Write wr
     return txn;
 }
 
-/* Where the last part of a path begins, if it has only `paths.PLAIN_CHARACTERS`; else 0. */
+/* Return the offset of a path's last component if that has only `paths.PLAIN_CHARACTERS`, or else 0. */
 static Py_ssize_t plain_name_at(Span path) {
     for (Py_ssize_t at = path.size; at > 0; at--) {
         char letter = path.at[at - 1];
@@ -81,13 +81,13 @@ static PyObject *numbered(Span path, int64_t counter) {
     return whole;
 }
 
-/* The txn of a create of a persistent znode with the open ACL, under a parent of the same kind. */
+/* Build the txn that creates a persistent znode with the open ACL, under a parent of the same kind. */
 static PyObject *prepare_create(PyObject *replica, const Request *request, Write write, PyObject *zxid) {
     Span name = write.name, value = write.value, rest = write.rest;
-    enum { EXISTS = 1, DATA_VERSION, ACL_VERSION, CREATED, CHILD_COUNT, OWNER, ACL }; /* of an `outstanding.Prospect` */
+    enum { EXISTS = 1, DATA_VERSION, ACL_VERSION, CREATED, CHILD_COUNT, OWNER, ACL }; /* fields of a ChangeRecord */
     bool is_sequential = same(rest, span(py.SEQUENTIAL_END));
     Py_ssize_t name_at = plain_name_at(name);
-    /* "//x" is no path, though its parent looks like the root. */
+    /* "//x" is not a valid path, although its parent looks like the root. */
     if (!name_at || name_at == 2) return NULL;
     if (!is_sequential && (name_at == name.size || !same(rest, span(py.PERSISTENT_END)))) return NULL;
     OWNED PyObject *outstanding = ref(GET(replica, Replica, outstanding));
@@ -107,7 +107,7 @@ static PyObject *prepare_create(PyObject *replica, const Request *request, Write
     PyObject *sets = GET(outstanding, Outstanding, sets);
     if (find(sets, parent_path)) PyDict_DelItem(sets, parent_path);
     store(prospects, parent_path, fuller);
-    store(prospects, path, py.NEWBORN);
+    store(prospects, path, py.NEW_ZNODE);
     return TUPLE(integer(TXN_CREATE), ref(request->session_id), integer(request->xid),
                  ref(GET(replica, Replica, time_ms)), ref(path), bytes_of(value.at, value.size),
                  ref(Py_None), integer(0));
@@ -131,7 +131,7 @@ static PyObject *propose(PyObject *replica, PyObject *leading, const Request *re
     return proposal;
 }
 
-/* `SessionTracker.touch`. Doing it again changes nothing, so Python may still take the request. */
+/* `SessionTracker.touch`. It is idempotent, so Python may still handle the request afterwards. */
 static bool touch(PyObject *replica, PyObject *session_id) {
     PyObject *tracker = GET(replica, Replica, tracker);
     PyObject *session = find(GET(tracker, SessionTracker, _sessions), session_id);
@@ -144,7 +144,7 @@ static bool is_write(int64_t opcode) { return opcode == OP_SET_DATA || opcode ==
 static bool equal(PyObject *a, PyObject *b) { return a && b && PyObject_RichCompareBool(a, b, Py_EQ) == 1; }
 
 static bool take_forward(PyObject *replica, PyObject *leading, PyObject *link, PyObject *server_id, PyObject *forward) {
-    enum { KIND, TICKET, SESSION_ID, XID, OPCODE, BODY, IDENTITIES, PORT }; /* of a `messages.Forward` */
+    enum { KIND, TICKET, SESSION_ID, XID, OPCODE, BODY, IDENTITIES, PORT }; /* fields of a `messages.Forward` */
     PyObject *session_id = field(forward, SESSION_ID);
     PyObject *origin = find(GET(GET(leading, Leading, origins), Origins, noted), session_id);
     int64_t xid = number(field(forward, XID)), opcode = number(field(forward, OPCODE));
@@ -166,7 +166,8 @@ static bool take_forward(PyObject *replica, PyObject *leading, PyObject *link, P
     return proposal;
 }
 
-/* take_forwards(replica, leading, link, server_id, forwards, take): `take(link, server_id, forward)` gets the rest. */
+/* take_forwards(replica, leading, link, server_id, forwards, take)
+ * Requests without a fast path go to `take(link, server_id, forward)`. */
 PASS(take_forwards) {
     TAKES(6);
     for (Py_ssize_t index = 0, total = size_of(arguments[4]); index < total && !PyErr_Occurred(); index++) {
@@ -191,13 +192,13 @@ static PyObject *forward(PyObject *replica, PyObject *learning, const Request *r
     store(GET(learning, Learning, _forwarded), ticket, proposal);
     append(GET(learning, Learning, _unsent), message);
     ADD(learning, Learning, _unsent_bytes, request->body.size);
-    if (NUMBER(learning, Learning, _unsent_bytes) > number(py.TOGETHER_BYTES)) CALL_METHOD(send, learning);
+    if (NUMBER(learning, Learning, _unsent_bytes) > number(py.FORWARD_BATCH_BYTES)) CALL_METHOD(send, learning);
     return proposal;
 }
 
 /* --- one client's bytes ---------------------------------------------------------------------------------------- */
 
-/* A getData without a watch: answered now, or put in line behind the client's writes. */
+/* Serve a getData without a watch, or queue it behind the client's writes. */
 static bool serve_get(PyObject *replica, const Request *request, PyObject *waiting) {
     PyObject *tree = GET(replica, Replica, tree), *conversation = request->asker;
     Span rest = request->body, path = take_buffer(&rest);
@@ -207,7 +208,7 @@ static bool serve_get(PyObject *replica, const Request *request, PyObject *waiti
         answer(conversation, request->xid, NUMBER(tree, Tree, zxid), span(record), NOTHING);
         return true;
     }
-    if (NUMBER(replica, Replica, outstanding_bytes) > number(py.MUCH_WRITTEN_BYTES)) return false;
+    if (NUMBER(replica, Replica, outstanding_bytes) > number(py.HEAVY_WRITES_BYTES)) return false;
     Py_ssize_t size = span(record).size;
     OWNED PyObject *deferred = named(py.Deferred, TUPLE(
         integer(request->xid), integer(OP_GET_DATA), bytes_of(request->body.at, request->body.size),
@@ -227,31 +228,31 @@ static bool serve_write(PyObject *replica, PyObject *role, const Request *reques
     return true;
 }
 
-/* Whether the client's next request has to stay unread until answers have gone out. */
+/* Return whether to apply backpressure before the client's next request. */
 static bool has_to_pause(PyObject *replica, PyObject *conversation, PyObject *waiting) {
     if (NUMBER(conversation, Conversation, out_bytes) > number(py.SOFT_UNSENT_BYTES)) return true;
     Py_ssize_t count = size_of(waiting);
     if (count <= 1) return false;
-    if (count % number(py.LOOK_EVERY)
+    if (count % number(py.BACKPRESSURE_INTERVAL)
         && NUMBER(conversation, Conversation, deferred_bytes) <= number(py.DEFERRED_BYTES_MAX))
         return false;
     OWNED PyObject *is_blocked = ASK(py.is_blocked, replica, conversation);
     return is_blocked != Py_False;
 }
 
-/* Whether `rest` begins with a whole frame of a length that clients may send. */
+/* Return whether `rest` starts with a complete frame of a valid length. */
 static bool has_frame(PyObject *replica, Span rest) {
     int64_t length = rest.size < 4 ? 0 : read32(rest.at);
     return length >= 8 && length <= rest.size - 4 && length <= NUMBER(replica, Replica, frame_bytes_max);
 }
 
-/* Whether the next frame is worth a closer look. */
+/* Return whether the next frame might qualify for a fast path. */
 static bool is_candidate(PyObject *replica, Span rest) {
     if (!has_frame(replica, rest) || read32(rest.at) > number(py.LARGE_BYTES)) return false;
     return read32(rest.at + 8) == OP_GET_DATA || is_write(read32(rest.at + 8));
 }
 
-/* Serve the plain requests that `rest` begins with, and move it past them. False if that leaves Python nothing. */
+/* Serve the plain requests at the start of `rest`, and consume them. Return false if nothing is left for Python. */
 static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
     OWNED PyObject *role = ref(GET(replica, Replica, role)), *waiting = ref(GET(conversation, Conversation, waiting));
     OWNED PyObject *session_id = ref(GET(conversation, Conversation, session_id));
@@ -277,7 +278,7 @@ static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
     SET(conversation, Conversation, paused, PyBool_FromLong(is_paused));
     ADD(conversation, Conversation, received, served);
     ADD(GET(replica, Replica, figures), Figures, received, served);
-    if (!is_paused && has_frame(replica, *rest)) return true; /* Python notes the last request. */
+    if (!is_paused && has_frame(replica, *rest)) return true; /* Python records the last request. */
 
     SET(conversation, Conversation, last_opcode, integer(latest.opcode));
     if (latest.xid >= 0) SET(conversation, Conversation, last_xid, integer(latest.xid));
@@ -290,7 +291,7 @@ static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
     return !is_paused && rest->size;
 }
 
-/* serve_all(replica, [(conversation, bytes)], receive): `receive(conversation, bytes)` gets what is left of each. */
+/* serve_all(replica, [(connection, bytes)], receive): unconsumed bytes go to `receive(connection, bytes)`. */
 PASS(serve_all) {
     TAKES(3);
     OWNED PyObject *arrivals = PySequence_Tuple(arguments[1]);

@@ -1,9 +1,9 @@
-/* A segment's txns in msgpack, byte for byte as the library writes them, where they are flat: ints, bytes and None. */
+/* Encodes a segment's txns exactly as the msgpack library does, if they are flat tuples of ints, bytes and None. */
 #include "objects.h"
 
 enum { FIELDS_MAX = 15, HEAD_BYTES_MAX = 9 };
 
-/* A marker, and the lowest `size` bytes of a number. There is always room for eight. */
+/* Write a type marker and the lowest `size` bytes of a number. The buffer must have room for eight. */
 static char *marked(char *at, int marker, int64_t value, int size) {
     *at = (char)marker;
     if (size) write64(at + 1, (int64_t)((uint64_t)value << (64 - 8 * size)));
@@ -22,7 +22,7 @@ static char *pack_bytes(char *at, Span bytes) {
     return (char *)memcpy(marked(at, 0xc4 + width, bytes.size, 1 << width), bytes.at, bytes.size) + bytes.size;
 }
 
-/* How many bytes the txns take at most; 0 if one is not flat. */
+/* Return an upper bound on the encoded size, or 0 if a txn is not flat. */
 static Py_ssize_t room_for(PyObject *txns) {
     Py_ssize_t room = HEAD_BYTES_MAX;
     for (Py_ssize_t index = 0; index < PyList_GET_SIZE(txns); index++) {
@@ -38,7 +38,7 @@ static Py_ssize_t room_for(PyObject *txns) {
     return room;
 }
 
-/* pack_txns(txns) -> bytes, or None where the library has to do it */
+/* pack_txns(txns) -> bytes, or None if the msgpack library has to encode them */
 PASS(pack_txns) {
     TAKES(1);
     PyObject *txns = arguments[0];

@@ -1,5 +1,5 @@
-/* Receiving from many clients and sending to many, as `ClientPort._receive_plain` and `_send_plain` do.
- * Other threads get the interpreter once for a whole batch, not once for each socket. */
+/* Batched socket I/O for many clients, equivalent to `ClientPort._receive_plain` and `_send_plain`.
+ * The GIL is released once per batch instead of once per socket. */
 #include "objects.h"
 #include <errno.h>
 #include <sys/epoll.h>
@@ -8,7 +8,7 @@
 enum { BATCH = 32 };
 
 typedef struct {
-    PyObject *connection, *subject; /* both owned: the event that was reported, or the bytes to send */
+    PyObject *connection, *subject; /* both owned; `subject` is the epoll event, or the bytes to send */
     int descriptor;
     ssize_t moved_bytes;
     int error; /* errno of a recv that failed, else 0 */
@@ -23,13 +23,14 @@ static void report(PyObject *break_off, PyObject *connection, int code) {
     CALL(break_off, connection, error);
 }
 
-/* receive_all(events, connections, break_off) -> ({conversation: bytes}, the events that are left to Python)
- * An end of file is left, too: it shows again. An error shows only once, so it goes to break_off(connection, error). */
+/* receive_all(events, connections, break_off) -> ({connection: bytes}, the events that are left to Python)
+ * End of file is left to Python, because recv reports it again. An error is reported only once, so it is passed to
+ * break_off(connection, error). */
 PASS(receive_all) {
     TAKES(3);
     OWNED PyObject *events = PySequence_Tuple(arguments[0]), *arrived = PyDict_New(), *left = PyList_New(0);
     Py_ssize_t room = number(py.RECEIVE_BYTES), total = size_of(events);
-    /* The pages that no bytes are received into cost nothing. */
+    /* Memory pages that receive no bytes are never touched, so the large buffer is cheap. */
     char *buffer = PyErr_Occurred() ? NULL : PyMem_RawMalloc(2 * room);
     if (!buffer) return RESULT(PyErr_NoMemory());
     for (Py_ssize_t next = 0; next < total && !PyErr_Occurred();) {
@@ -79,7 +80,7 @@ static PyObject *joined(PyObject *frames) {
     return whole;
 }
 
-/* Note what went out. False if some of it is left. */
+/* Update the connection after a send. Return false if some output remains. */
 static bool note_sent(const Job *job) {
     PyObject *conversation = GET(job->connection, Connection, conversation);
     PyObject *out = GET(conversation, Conversation, out);
@@ -94,8 +95,8 @@ static bool note_sent(const Job *job) {
     return !left_bytes;
 }
 
-/* send_all(conversations, connection by conversation) -> the connections that Python still has to flush
- * No conversation may be named twice: a batch is noted as sent only after all of it has gone out. */
+/* send_all(client connections, socket by client connection) -> the sockets that Python still has to flush
+ * No connection may be listed twice, because the output queues are updated only after a whole batch is sent. */
 PASS(send_all) {
     TAKES(2);
     OWNED PyObject *conversations = PySequence_Tuple(arguments[0]), *left = PyList_New(0);
@@ -110,7 +111,7 @@ PASS(send_all) {
                 && GET(conversation, Conversation, state) == py.SERVING
                 && GET(conversation, Conversation, paused) == Py_False
                 && NUMBER(connection, Connection, interest) == EPOLLIN && !NUMBER(connection, Connection, sent_bytes)
-                /* A whole batch is joined at once, and many clients may share one long record. */
+                /* Bound the copying: a whole batch is joined at once, and many clients may share a long record. */
                 && NUMBER(conversation, Conversation, out_bytes) <= number(py.RECEIVE_BYTES);
             if (is_usual && !PyList_GET_SIZE(out)) continue;
             if (is_usual && (data = joined(out))) {

@@ -36,7 +36,7 @@ from zkstore.replica.clients.answers import answer_deferred, answer_proposal
 from zkstore.replica.clients.connecting import admit
 from zkstore.replica.clients.events import hears, withhold
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
-from zkstore.replica.outstanding import NEWBORN
+from zkstore.replica.outstanding import NEW_ZNODE
 from zkstore.replica.proposal import Asker, Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConversationState
@@ -85,7 +85,7 @@ class Commits:
             tree.zxid = zxid
             if kind == SET_DATA:
                 if siblings is not None:
-                    siblings = self._finish(siblings)
+                    siblings = self._finish_siblings(siblings)
                 path = txn[4]
                 body = set_data(tree, zxid, txn)
                 if sets.get(path) is txn:
@@ -98,61 +98,61 @@ class Commits:
                 path = txn[4]
                 parent = path.rpartition(b"/")[0] or ROOT
                 if siblings is None or parent != siblings.parent:
-                    self._finish(siblings)
+                    self._finish_siblings(siblings)
                     siblings = apply.siblings_under(tree, parent)
                     if siblings is None:
                         self.commit(proposal, zxid)
                         continue
                 record = siblings.create(zxid, txn)
-                if prospects.get(path) is NEWBORN:
+                if prospects.get(path) is NEW_ZNODE:
                     del prospects[path]
                 elif prospects:
                     outstanding.retire(path, zxid)
                 if path in watched or siblings.parent in children_watched or watched_below:
-                    siblings = self._finish(siblings)
+                    siblings = self._finish_siblings(siblings)
                     self._tell_created(path, parent, zxid)
                 body = pack_int32(len(path)) + path
                 if proposal.opcode != _CREATE:
                     body += stat_bytes_of(record)
             else:
-                siblings = self._finish(siblings)
+                siblings = self._finish_siblings(siblings)
                 self.commit(proposal, zxid)
                 continue
-            asker = proposal.conversation
-            if type(asker) is not Conversation or asker.state is _ENDED:
+            requester = proposal.conversation
+            if type(requester) is not Conversation or requester.state is _ENDED:
                 continue  # No client of this server is waiting. A learner replies to its own clients.
-            waiting = asker.waiting
+            waiting = requester.waiting
             first = waiting.popleft()
-            assert first is proposal, f"{asker!r} expected an answer to {first}, not to {proposal}"
+            assert first is proposal, f"{requester!r} expected a reply to {first}, not to {proposal}"
             if proposal.started_ms != started_ms:
                 if count:
                     replica.figures.note_updates(count, latency_ms)
                 started_ms = proposal.started_ms
                 count, latency_ms, last = 0, now_ms - started_ms, None
-            if asker is not last:
-                last = asker
-                asker.last_response_ms = now_ms
-                asker.last_latency_ms = latency_ms
-                if latency_ms > asker.latency_max_ms:
-                    asker.latency_max_ms = latency_ms
+            if requester is not last:
+                last = requester
+                requester.last_response_ms = now_ms
+                requester.last_latency_ms = latency_ms
+                if latency_ms > requester.latency_max_ms:
+                    requester.latency_max_ms = latency_ms
             count += 1
-            asker.last_zxid = zxid
-            asker.latency_total_ms += latency_ms
-            out = asker.out
+            requester.last_zxid = zxid
+            requester.latency_total_ms += latency_ms
+            out = requester.out
             if not out:
-                replica.ready[asker] = None
+                replica.ready[requester] = None
             size = REPLY_BYTES + len(body)
             out.append(pack(size, proposal.xid, zxid, 0) + body)
-            asker.out_bytes += 4 + size
-            asker.sent += 1
+            requester.out_bytes += 4 + size
+            requester.sent += 1
             if waiting and type(waiting[0]) is not Proposal:
-                siblings = self._finish(siblings)
-                answer_deferred(replica, asker)
-        self._finish(siblings)
+                siblings = self._finish_siblings(siblings)
+                answer_deferred(replica, requester)
+        self._finish_siblings(siblings)
         if count:
             replica.figures.note_updates(count, latency_ms)
 
-    def _finish(self, siblings: Siblings | None) -> Siblings | None:
+    def _finish_siblings(self, siblings: Siblings | None) -> Siblings | None:
         """Update the siblings' parent, and retire its change record unless a later txn needs it. Return None."""
         if siblings is None:
             return None
@@ -174,7 +174,7 @@ class Commits:
                 body += stat_bytes_of(record)
         elif isinstance(txn, ErrorTxn):
             if proposal.conversation is not None:
-                self._fail(proposal, proposal.conversation, zxid)
+                self._reply_with_error(proposal, proposal.conversation, zxid)
             return
         elif isinstance(txn, MultiTxn):
             body = self._multi(proposal.operations, txn, zxid)
@@ -188,22 +188,22 @@ class Commits:
             body = self._reconfig(txn, zxid)
         else:
             body = self._change(cast("Change", txn), zxid)
-        self._answer(proposal, zxid, 0, body)
+        self._reply(proposal, zxid, 0, body)
 
-    def _answer(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
+    def _reply(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
         """Reply if the client is connected to this server. A learner replies to its own clients."""
         if isinstance(proposal.conversation, Conversation):
             answer_proposal(self._replica, proposal.conversation, proposal, zxid, code, body)
 
-    def _fail(self, proposal: Proposal, conversation: Asker, zxid: int) -> None:
-        assert proposal.failure is not None, "an error txn without an answer"
+    def _reply_with_error(self, proposal: Proposal, conversation: Asker, zxid: int) -> None:
+        assert proposal.failure is not None, "an error txn has no failure to reply with"
         code, body = proposal.failure
         if proposal.opcode == Opcode.CREATE_SESSION:
             conversation.end("the leader could not open a session")
         elif code == SessionMovedError.code:
             conversation.end("its session has moved to another server")
         else:
-            self._answer(proposal, zxid, code, body)
+            self._reply(proposal, zxid, code, body)
 
     # --- changes and their events ---------------------------------------------------------------
 
@@ -251,31 +251,33 @@ class Commits:
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_DELETED, path, acl)
         if parent in self._watches.children_watched:
-            self._withhold_children(parent)
+            self._withhold_child_event(parent)
         events = self._watches.deleted(path, parent)
         if events:
-            self._tell(events, acl, path, zxid)
+            self._send_events(events, acl, path, zxid)
 
     def _tell_changed(self, path: bytes, zxid: int) -> None:
         acl = self._tree.acl(path)
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_DATA_CHANGED, path, acl)
-        self._tell(self._watches.changed(path), acl, path, zxid)
+        self._send_events(self._watches.changed(path), acl, path, zxid)
 
     def _tell_created(self, path: bytes, parent: bytes, zxid: int) -> None:
         acl = self._tree.acl(path)
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_CREATED, path, acl)
         if parent in self._watches.children_watched:
-            self._withhold_children(parent)
-        self._tell(self._watches.created(path, parent), acl, path, zxid)
+            self._withhold_child_event(parent)
+        self._send_events(self._watches.created(path, parent), acl, path, zxid)
 
-    def _withhold_children(self, parent: bytes) -> None:
+    def _withhold_child_event(self, parent: bytes) -> None:
         acl = self._tree.acl(parent)
         if acl is not OPEN_ACL:
             withhold(self._replica, EventType.NODE_CHILDREN_CHANGED, parent, acl)
 
-    def _tell(self, events: list[Notification[Conversation]], acl: tuple[Acl, ...], path: bytes, zxid: int) -> None:
+    def _send_events(
+        self, events: list[Notification[Conversation]], acl: tuple[Acl, ...], path: bytes, zxid: int
+    ) -> None:
         """Send events to the watchers that may read the znode. For a deleted znode, `acl` is its last ACL."""
         for event_type, where, watchers in events:
             if event_type == EventType.NODE_CHILDREN_CHANGED and where != path:
@@ -325,7 +327,7 @@ class Commits:
         self._tree.close_session(txn.session_id)
         self._replica.role.session_closed(txn.session_id)
         if proposal.conversation is not None:
-            self._answer(proposal, zxid, 0, b"")
+            self._reply(proposal, zxid, 0, b"")
             proposal.conversation.end(None)
         attached = self._replica.attached.get(txn.session_id)
         if attached is not None:

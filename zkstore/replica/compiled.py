@@ -15,7 +15,7 @@ from zkstore.replica.conversation import Conversation
 from zkstore.replica.figures import Figures
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
-from zkstore.replica.outstanding import NEWBORN, Outstanding
+from zkstore.replica.outstanding import NEW_ZNODE, Outstanding
 from zkstore.replica.proposal import Proposal, Remote
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.settings import ReplicaSettings
@@ -38,18 +38,18 @@ def bind(replica_class: type[ReplicaState]) -> None:
         ROOT=paths.ROOT,
         QUOTA_ROOT=QUOTA_ROOT,
         OPEN_ACL=OPEN_ACL,
-        NEWBORN=NEWBORN,
+        NEW_ZNODE=NEW_ZNODE,
         UNKNOWN_TXN=UNKNOWN_TXN,
         FORWARD=FORWARD,
         PERSISTENT_END=leader.PERSISTENT_END,
         SEQUENTIAL_END=leader.SEQUENTIAL_END,
         LONG_BYTES=late_counts.LONG_BYTES,
         LARGE_BYTES=requests.LARGE_BYTES,
-        LOOK_EVERY=requests.LOOK_EVERY,
+        BACKPRESSURE_INTERVAL=requests.BACKPRESSURE_INTERVAL,
         SOFT_UNSENT_BYTES=requests.SOFT_UNSENT_BYTES,
-        MUCH_WRITTEN_BYTES=requests.MUCH_WRITTEN_BYTES,
+        HEAVY_WRITES_BYTES=requests.HEAVY_WRITES_BYTES,
         DEFERRED_BYTES_MAX=limits.DEFERRED_BYTES_MAX,
-        TOGETHER_BYTES=learning.TOGETHER_BYTES,
+        FORWARD_BATCH_BYTES=learning.FORWARD_BATCH_BYTES,
         answer_deferred=answers.answer_deferred,
         is_blocked=requests.is_blocked,
         crc32=crc32,

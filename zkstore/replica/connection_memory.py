@@ -21,14 +21,14 @@ from zkstore.replica.conversation import Conversation
 from zkstore.replica.mirrors import Mirrors
 
 _UNCOUNTED_BYTES: Final = 4 << 10  # A connection may grow by this much without being measured.
-_LITTLE_BYTES: Final = 16 << 10
-_SLACK_PARTS: Final = 8
+_SMALL_CONNECTION_BYTES: Final = 16 << 10  # A connection that stays below this is never refused memory.
+_SLACK_PARTS: Final = 8  # A connection is measured again when it has grown by one part in this many.
 _FRAME_BYTES: Final = 48  # Python's overhead for each queued frame.
-_IDENTITY_BYTES: Final = 128
-_LONG_BYTES: Final = 64 << 10
-_FEW_FRAMES: Final = 64
+_IDENTITY_BYTES: Final = 128  # Python's overhead for each identity.
+_LONG_BYTES: Final = 64 << 10  # Frames above this size may be shared between connections.
+_FEW_FRAMES: Final = 64  # Only output queues up to this length are inspected frame by frame.
 # Limits how often all connections are measured, so that this takes at most about 5% of the time.
-_WEIGHED_PER_MS: Final = 20
+_MEASUREMENTS_PER_MS: Final = 20
 
 
 class Weighed(Protocol):
@@ -122,9 +122,9 @@ class ConnectionMemory:
         if self.bytes_max is None:
             conversation.unsent_bytes_max = self.unsent_bytes_max
         elif conversation in self._counted:
-            held = self._weigh(conversation)
+            held = self._measure(conversation)
             spare = self._lasting_bytes_max - self.counted_bytes
-            self._book(conversation, held, max(conversation.queued_bytes, min(held, spare)) // _SLACK_PARTS)
+            self._account(conversation, held, max(conversation.queued_bytes, min(held, spare)) // _SLACK_PARTS)
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
@@ -133,23 +133,23 @@ class ConnectionMemory:
         if self.bytes_max is None or conversation not in self._counted:
             self.count(conversation)
             return conversation in self._counted
-        held = self._weigh(conversation)
-        self._book(conversation, held, 0)
+        held = self._measure(conversation)
+        self._account(conversation, held, 0)
         full = self.bytes_max - self._margin_bytes
         most = self._lasting_bytes_max if is_lasting else full
         if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
             self._recount()
-        if self.counted_bytes + size > most and held + size > max(_LITTLE_BYTES, self._largest_bytes // 2):
-            self._tell_of_refusal(conversation, held, size)
+        if self.counted_bytes + size > most and held + size > max(_SMALL_CONNECTION_BYTES, self._largest_bytes // 2):
+            self._log_refusal(conversation, held, size)
             return False
         if self.counted_bytes + size > self.bytes_max:
             self._make_room(full - size)
         if conversation not in self._counted:
             return False
-        self._book(conversation, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
+        self._account(conversation, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
         return True
 
-    def _weigh(self, conversation: Conversation) -> int:
+    def _measure(self, conversation: Conversation) -> int:
         """Return how much more memory a connection holds than an idle one."""
         out, replica = conversation.out, self._replica
         return (
@@ -161,7 +161,7 @@ class ConnectionMemory:
             + replica.mirrors.weight_bytes(conversation)
         )
 
-    def _book(self, conversation: Conversation, held: int, slack: int) -> None:
+    def _account(self, conversation: Conversation, held: int, slack: int) -> None:
         """Record a connection's size, plus the `slack` by which it may grow before it is measured again."""
         counted = conversation.fixed_bytes + held + slack
         self.counted_bytes += counted - self._counted[conversation]
@@ -173,43 +173,43 @@ class ConnectionMemory:
 
     def _recount(self) -> dict[Conversation, int]:
         """Measure all connections and return their sizes. A long frame shared by many counts once in the total."""
-        self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _WEIGHED_PER_MS
-        weights = {conversation: self._weigh(conversation) for conversation in self._counted}
+        self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _MEASUREMENTS_PER_MS
+        sizes = {conversation: self._measure(conversation) for conversation in self._counted}
         seen: set[int] = set()
-        for conversation, held in weights.items():
+        for conversation, held in sizes.items():
             shared = 0
             if conversation.out_bytes and len(conversation.out) <= _FEW_FRAMES:
                 for frame in conversation.out:
                     shared += len(frame) if len(frame) > _LONG_BYTES and id(frame) in seen else 0
                     seen.add(id(frame))
-            self._book(conversation, max(0, held - shared), 0)
-        self._largest_bytes = max(weights.values(), default=0)
-        return weights
+            self._account(conversation, max(0, held - shared), 0)
+        self._largest_bytes = max(sizes.values(), default=0)
+        return sizes
 
     def _make_room(self, most: int) -> None:
         """Close the largest connections until the total is at most `most`.
 
         They are chosen from the address that holds the most, so a client gains nothing by using many connections.
         """
-        weights = self._recount()
+        sizes = self._recount()
         if self.counted_bytes <= most:
             return
         by_host: defaultdict[str, list[Conversation]] = defaultdict(list)
         totals: Counter[str] = Counter()
-        for conversation in sorted(weights, key=weights.__getitem__):
+        for conversation in sorted(sizes, key=sizes.__getitem__):
             by_host[conversation.peer[0]].append(conversation)
-            totals[conversation.peer[0]] += weights[conversation]
+            totals[conversation.peer[0]] += sizes[conversation]
         while self.counted_bytes > most and totals:
             host = max(totals, key=totals.__getitem__)
             largest = by_host[host].pop()
-            totals[host] -= weights[largest]
+            totals[host] -= sizes[largest]
             if not by_host[host]:
                 del totals[host]
             self.forget(largest)
-            largest.cut_off(f"memory is short, and this connection holds the most: {weights[largest]} bytes")
-        self._largest_bytes = max((weights[left[-1]] for left in by_host.values() if left), default=0)
+            largest.cut_off(f"memory is short, and this connection holds the most: {sizes[largest]} bytes")
+        self._largest_bytes = max((sizes[left[-1]] for left in by_host.values() if left), default=0)
 
-    def _tell_of_refusal(self, conversation: Conversation, held: int, size: int) -> None:
+    def _log_refusal(self, conversation: Conversation, held: int, size: int) -> None:
         replica = self._replica
         if replica.now_ms >= self._notice_due_ms:
             self._notice_due_ms = replica.now_ms + limits.MEMORY_NOTICE_EVERY_MS

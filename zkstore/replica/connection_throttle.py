@@ -81,7 +81,7 @@ class TokenBucket:
         fills = (now_ms - self._filled_ms) // self._fill_ms
         self._filled_ms += fills * self._fill_ms
         self._left = min(self._tokens, self._left + fills * self._fill_count)
-        if self._blue is not None and self._is_unlucky(self._blue, now_ms):
+        if self._blue is not None and self._should_drop(self._blue, now_ms):
             return False
         weight = self._renewed_weight if is_renewed else self._local_weight if is_local else self._new_weight
         if self._left < weight:
@@ -89,7 +89,7 @@ class TokenBucket:
         self._left -= weight
         return True
 
-    def _is_unlucky(self, blue: Blue, now_ms: int) -> bool:
+    def _should_drop(self, blue: Blue, now_ms: int) -> bool:
         if now_ms > self._frozen_until_ms:
             self._frozen_until_ms = now_ms + blue.freeze_ms
             if self._left == 0:

@@ -37,7 +37,7 @@ REPLY_BYTES: Final = 16
 _ENDED: Final = ConversationState.ENDED
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
-_SHARED_BYTES: Final = 64 << 10
+_SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
 
 
 class MemoryCounter(Protocol):
@@ -175,7 +175,7 @@ class Conversation:
 
     def __repr__(self) -> str:
         return (
-            f"<conversation with {self.peer[0]}:{self.peer[1]}, session {hex_text(self.session_id)}, {self.state.name}>"
+            f"<connection from {self.peer[0]}:{self.peer[1]}, session {hex_text(self.session_id)}, {self.state.name}>"
         )
 
     @property

@@ -56,7 +56,7 @@ from zkstore.wire.records import ConnectRequest
 _SET_DATA = int(Opcode.SET_DATA)
 _MULTI = int(Opcode.MULTI)
 # Send a batch of forwarded writes at this size. A larger one would keep the leader waiting for its end.
-TOGETHER_BYTES: Final = 64 << 10
+FORWARD_BATCH_BYTES: Final = 64 << 10
 # Identities up to this size are ignored in flow control, because they cannot fill the link.
 _SHORT_IDENTITIES_BYTES: Final = 512
 _make_forward: Final = partial(tuple.__new__, Forward)
@@ -66,8 +66,20 @@ class Learning:
     """The role of a follower or observer that is in sync with the leader at the other end of `link`."""
 
     __slots__ = (
-        "_ensemble", "_forwarded", "_has_long_identities", "_line", "_link", "_replica", "_returning", "_sent",
-        "_sent_bytes", "_syncs", "_ticket", "_touched", "_unsent", "_unsent_bytes",
+        "_ensemble",
+        "_forwarded",
+        "_has_long_identities",
+        "_link",
+        "_replica",
+        "_revalidating",
+        "_send_queue",
+        "_sent",
+        "_sent_bytes",
+        "_syncs",
+        "_ticket",
+        "_touched",
+        "_unsent",
+        "_unsent_bytes",
     )  # fmt: skip
 
     is_serving = True
@@ -82,11 +94,11 @@ class Learning:
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
         self._unsent_bytes = 0
-        self._line: deque[tuple[int, int, LinkMessage]] = deque()  # Each entry is (last ticket, size, message).
+        self._send_queue: deque[tuple[int, int, LinkMessage]] = deque()  # Each entry is (last ticket, size, message).
         self._sent: deque[tuple[int, int]] = deque()
         self._sent_bytes = 0
         self._has_long_identities = False  # Identities are measured only once some client has long ones.
-        self._returning: dict[int, tuple[Conversation, ConnectRequest]] = {}
+        self._revalidating: dict[int, tuple[Conversation, ConnectRequest]] = {}
         self._syncs: dict[int, PendingSync] = {}
         self._touched: dict[int, None] = {}
 
@@ -104,7 +116,7 @@ class Learning:
         return (
             len(self._forwarded) > replica.settings.outstanding_max
             or replica.outstanding_bytes > replica.outstanding_bytes_max
-            or bool(self._line)
+            or bool(self._send_queue)
         )
 
     def heed_memory(self) -> None:
@@ -152,7 +164,7 @@ class Learning:
         identities, port = conversation.identities, conversation.peer[1]
         self._unsent.append(_make_forward((kind, ticket, session_id, xid, opcode, body, identities, port)))
         self._unsent_bytes += len(body)
-        if self._unsent_bytes > TOGETHER_BYTES:
+        if self._unsent_bytes > FORWARD_BATCH_BYTES:
             self.send()
         return proposal
 
@@ -165,21 +177,21 @@ class Learning:
     def send(self) -> None:
         """Send the queued messages in order, as far as the in-flight limit allows."""
         if self._unsent:
-            self._line_up()
-        line = self._line
-        if not line:
+            self._batch_unsent()
+        queue = self._send_queue
+        if not queue:
             return
         sent = self._sent
-        while sent and (ticket := sent[0][0]) not in self._forwarded and ticket not in self._returning:
+        while sent and (ticket := sent[0][0]) not in self._forwarded and ticket not in self._revalidating:
             self._sent_bytes -= sent.popleft()[1]
         bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.outstanding_bytes_max)
-        while line and self._sent_bytes <= bytes_max:
-            ticket, size, message = line.popleft()
+        while queue and self._sent_bytes <= bytes_max:
+            ticket, size, message = queue.popleft()
             sent.append((ticket, size))
             self._sent_bytes += size
             self._ensemble.relay(self._link, message)
 
-    def _line_up(self) -> None:
+    def _batch_unsent(self) -> None:
         """Batch the unsent writes into one message, or into several if long identities make it too large."""
         unsent, size = self._unsent, self._unsent_bytes
         self._unsent, self._unsent_bytes = [], 0
@@ -188,16 +200,16 @@ class Learning:
             size = 0
             for end, forward in enumerate(unsent, 1):
                 size += len(forward.body) + identities_bytes(forward.identities)
-                if size > TOGETHER_BYTES:
-                    self._line.append((forward.ticket, size, _together(unsent[begin:end])))
+                if size > FORWARD_BATCH_BYTES:
+                    self._send_queue.append((forward.ticket, size, _batch(unsent[begin:end])))
                     begin, size = end, 0
             unsent = unsent[begin:]
         if unsent:
-            self._line.append((unsent[-1].ticket, size, _together(unsent)))
+            self._send_queue.append((unsent[-1].ticket, size, _batch(unsent)))
 
-    def _ask(self, message: SyncRequest | Revalidate, size: int = 0) -> None:
+    def _send_request(self, message: SyncRequest | Revalidate, size: int = 0) -> None:
         self.send()
-        self._line.append((message.ticket, size, message))
+        self._send_queue.append((message.ticket, size, message))
         self.send()
 
     def _upgrade_for(self, conversation: Conversation, opcode: int, body: bytes) -> None:
@@ -217,7 +229,7 @@ class Learning:
         sync = PendingSync(UNKNOWN_ZXID, False, partial(answer_sync, self._replica, conversation), xid, body)
         self._syncs[self._ticket] = sync
         self._replica.syncs.waiting.append(sync)
-        self._ask(SyncRequest(SYNC_REQUEST, self._ticket))
+        self._send_request(SyncRequest(SYNC_REQUEST, self._ticket))
         return sync
 
     # --- sessions ---------------------------------------------------------------------------------
@@ -248,10 +260,10 @@ class Learning:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
         conversation.state = ConversationState.JOINING
         self._ticket += 1
-        self._returning[self._ticket] = conversation, request
+        self._revalidating[self._ticket] = conversation, request
         password, identities, port = request.password or b"", conversation.identities, conversation.peer[1]
-        asking = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
-        self._ask(asking, len(password) + conversation.identities_bytes)
+        revalidate = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
+        self._send_request(revalidate, len(password) + conversation.identities_bytes)
 
     def identified(self, conversation: Conversation) -> None:
         """Start measuring identities if this client's are long, because every forwarded request carries them."""
@@ -278,7 +290,7 @@ class Learning:
                 raise InvariantError(
                     "I19",
                     self._replica.tree.zxid,
-                    f"the leader claims txn {index} of {len(proposals)} for request {ticket}, which waits for none",
+                    f"the leader claims txn {index} of {len(proposals)} for request {ticket}, which is not pending",
                 )
             proposal.txn = proposals[index].txn
             proposal.failure = (code, body) if code or body else None
@@ -291,8 +303,8 @@ class Learning:
             sync = self._syncs.pop(message.ticket)
             sync.zxid, sync.is_confirmed = message.zxid, True
             self._replica.syncs.answer_due(self._replica.tree.zxid)
-        elif isinstance(message, Revalidated) and message.ticket in self._returning:
-            conversation, request = self._returning.pop(message.ticket)
+        elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
+            conversation, request = self._revalidating.pop(message.ticket)
             if conversation.state != ConversationState.JOINING:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
@@ -301,13 +313,13 @@ class Learning:
             else:
                 connecting.refuse(self._replica, conversation)
         else:
-            raise PeerMessageError(f"{type(message).__name__}, which answers nothing that was asked")
+            raise PeerMessageError(f"{type(message).__name__} matches no pending request")
 
     def tick(self) -> None:
         """Do nothing: the leader tracks session timeouts."""
 
 
-def _together(forwards: list[Forward]) -> Forward | Forwards:
+def _batch(forwards: list[Forward]) -> Forward | Forwards:
     return forwards[0] if len(forwards) == 1 else Forwards(FORWARDS, tuple(forwards))
 
 

@@ -20,8 +20,8 @@ from zkstore.model.stat import CVERSION_FROM_END
 from zkstore.model.tree import Tree
 
 _CHILDREN_FIELDS: Final = Struct(">i20xq")  # Reads cversion and pzxid from a Stat, starting at cversion.
-_KEPT_FROM: Final = 50  # Shorter lists are so quick to encode that they are not cached.
-_SHORT_BYTES: Final = 4 << 10
+_CACHED_CHILDREN_MIN: Final = 50  # Shorter lists are so quick to encode that they are not cached.
+_SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
 
 Demand = Callable[[int], None]
 """A callback that gets the size of a long vector before it is built, and may raise an error to prevent that."""
@@ -38,38 +38,38 @@ class Listings:
         kept_bytes: the total size of the entries.
     """
 
-    __slots__ = ("_kept", "_tree", "bytes_max", "kept_bytes")
+    __slots__ = ("_entries", "_tree", "bytes_max", "kept_bytes")
 
     def __init__(self, tree: Tree, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
         self._tree = tree
         self.bytes_max = bytes_max
-        self._kept: dict[bytes, tuple[ListingKey, bytes]] = {}
+        self._entries: dict[bytes, tuple[ListingKey, bytes]] = {}
         self.kept_bytes = 0
 
     def of(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
         """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
         children = self._tree.children.get(parent, {})
         name_at = len(parent) + 1 if parent != paths.ROOT else 1
-        if len(children) < _KEPT_FROM:
+        if len(children) < _CACHED_CHILDREN_MIN:
             return encode(children, name_at, demand)
         record = self._tree.records[parent]
         state: ListingKey = _CHILDREN_FIELDS.unpack_from(record, image_end(record) - CVERSION_FROM_END)
-        kept = self._kept.get(parent)
-        if kept is not None:
-            if kept[0] == state:
-                return kept[1]
-            self._give_up(parent)
+        entry = self._entries.get(parent)
+        if entry is not None:
+            if entry[0] == state:
+                return entry[1]
+            self._evict(parent)
         listing = encode(children, name_at, demand)
         if len(listing) > self.bytes_max:
             return listing
-        self._kept[parent] = (state, listing)
+        self._entries[parent] = (state, listing)
         self.kept_bytes += len(listing)
         while self.kept_bytes > self.bytes_max:
-            self._give_up(next(iter(self._kept)))
+            self._evict(next(iter(self._entries)))
         return listing
 
-    def _give_up(self, parent: bytes) -> None:
-        _, listing = self._kept.pop(parent)
+    def _evict(self, parent: bytes) -> None:
+        _, listing = self._entries.pop(parent)
         self.kept_bytes -= len(listing)
 
 

@@ -67,7 +67,7 @@ class LocalSessions:
         """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
         session_id = conversation.session_id
         timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]
-        assert timeout_ms is not None, "a session here without a time"
+        assert timeout_ms is not None, "a local session has no timeout"
         conversation.is_local = False
         self.forget(session_id)
         return timeout_ms, password

@@ -47,20 +47,20 @@ class Arrivals:
 class LongRequest:
     """The pieces of one large request, kept until it is complete or its client disconnects."""
 
-    __slots__ = ("_arrivals", "_lacking", "_length", "_pieces")
+    __slots__ = ("_arrivals", "_length", "_missing", "_pieces")
 
     def __init__(self, arrivals: Arrivals, length: int, lacking: int) -> None:
         self._arrivals = arrivals
         self._length = length
-        self._lacking = lacking
+        self._missing = lacking
         self._pieces: list[bytes] = []
         arrivals.bytes_wanted += length
 
     def take(self, data: bytes) -> list[bytes]:
         """Add a piece. Return all pieces if the request is now complete, and an empty list otherwise."""
         self._pieces.append(data)
-        self._lacking -= len(data)
-        return [] if self._lacking > 0 else self._pieces
+        self._missing -= len(data)
+        return [] if self._missing > 0 else self._pieces
 
     def drop(self) -> None:
         """Release the request's reservation, because it is complete or its connection has ended."""

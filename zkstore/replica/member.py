@@ -66,7 +66,7 @@ _STALLS_PER_TICK: Final = 4
 """A longer gap between calls of `tick` means that the server itself was paused, not that its clients were silent."""
 
 
-_TRY_AGAIN_MS: Final = 5_000
+_TRY_AGAIN_MS: Final = 5_000  # The pause between attempts to withdraw a downgrade request.
 
 
 class StateMachine:
@@ -110,7 +110,7 @@ class StateMachine:
         self._changes: deque[tuple[int, Membership]] = deque()
         self._last_tick_ms = replica.now_ms
         self._end_downgrade_ms = 0
-        self._noted = GoOver(self.members.ensemble_version, replica.tree.overflowed_zxid)
+        self._recorded_version = GoOver(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
             Learned: self._learned,
             Committed: self._committed,
@@ -154,7 +154,7 @@ class StateMachine:
     def start(self) -> None:
         """Start the peer, and execute its effects."""
         self.peer.start()
-        self._carry_out()
+        self._run_effects()
 
     def tick(self) -> None:
         """Run the timers. Call this about ten times per tickTime."""
@@ -166,7 +166,7 @@ class StateMachine:
             replica.postpone(gap_ms)
         self.peer.znode_count = len(replica.tree.records)
         self.peer.tick()
-        self._carry_out()
+        self._run_effects()
         if not self.is_stopped:
             replica.tick()
             self._end_downgrade()
@@ -188,77 +188,77 @@ class StateMachine:
     def heard(self, vote: Vote) -> None:
         """Handle a vote from another server."""
         self.peer.heard(vote)
-        self._carry_out()
+        self._run_effects()
 
     def dialled(self, link: int, server_id: int) -> None:
         """Handle the success of a Dial effect."""
         self.peer.dialled(link, server_id)
-        self._carry_out()
+        self._run_effects()
 
     def accepted(self, link: int) -> None:
         """Handle a link that another server has opened."""
         self.peer.accepted(link)
-        self._carry_out()
+        self._run_effects()
 
     def received(self, link: int, message: LinkMessage) -> None:
         """Handle a message received on a link."""
         self.peer.received(link, message)
-        self._carry_out()
+        self._run_effects()
 
     def brought(self, link: int, slices: RowSlices) -> None:
         """Supply all rows of a snapshot that has started on a link, when this server already has them in memory."""
         self.peer.brought(link, slices)
-        self._carry_out()
+        self._run_effects()
 
     def broke(self, link: int) -> None:
         """Handle a broken link or a failed Dial."""
         self.peer.broke(link)
-        self._carry_out()
+        self._run_effects()
 
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. For an Install, call `on_installed` instead."""
         self.peer.done(effect)
-        self._carry_out()
+        self._run_effects()
 
     def installed(self, effect: Install, tree: Tree, crc: int) -> None:
         """Handle a completed Install. `tree` is the new tree, and `crc` is that of the last segment in it."""
         self._installed = tree, crc
         self.peer.done(effect)
-        self._carry_out()
+        self._run_effects()
 
     def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Handle the failure of a disk effect. All disk effects requested after it are abandoned too."""
         self.peer.failed(effect, is_full, text)
-        self._carry_out()
-        self.effects.append(self._noted)  # The version record may have been among them, so request it again.
+        self._run_effects()
+        self.effects.append(self._recorded_version)  # The version record may have been among them, so request it again.
 
     def heed_memory(self) -> None:
         """React to a change of `Replica.is_memory_tight`."""
         role = self.replica.role
         if isinstance(role, Leading) or (isinstance(role, Learning) and self.peer.role == FOLLOWING):
             role.heed_memory()
-            self._carry_out()
+            self._run_effects()
 
     def disk_ok(self) -> None:
         """Tell the peer that the disk accepts writes again."""
         self.peer.disk_ok()
-        self._carry_out()
+        self._run_effects()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Handle the completion of a SendSnapshot effect."""
         self.peer.snapshot_sent(link, zxid, crc)
-        self._carry_out()
+        self._run_effects()
 
     def hand_over(self, *, retires: bool = False) -> None:
         """Hand leadership over gracefully. `retires` means that this server is about to shut down."""
         self.peer.hand_over(retires=retires)
-        self._carry_out()
+        self._run_effects()
 
     # --- clients' requests ------------------------------------------------------------------------
 
     def pass_on(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
-        self._carry_out()
+        self._run_effects()
         if type(self.replica.role) is ReadOnly:
             self.replica.role.answer()
 
@@ -283,9 +283,9 @@ class StateMachine:
         brings = leading.brings
         if brings is not None:
             self._changes.append((segment.last_zxid, brings))
-            self._rise(brings)
+            self._prepare_for_members(brings)
         self.peer.propose(segment, leading.claims, brings)
-        self._carry_out()
+        self._run_effects()
         return True
 
     # --- the `role.OtherServers` interface ------------------------------------------------------------
@@ -332,13 +332,13 @@ class StateMachine:
         return True
 
     def wanted_members(self) -> Membership | None:
-        """Return the membership in this server's configuration, if it is new and a quorum has the same, or else None."""
+        """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
         wanted = self.peer.wanted
         if wanted is None or wanted.has_same_members(self.members):
             return None
-        like_minded = {learner.server_id for learner in self.peer.learners() if learner.wish == wanted.members_crc}
-        like_minded = like_minded & self.in_step() | {self.replica.settings.server_id}
-        return wanted if self.members.has_quorum(like_minded) else None
+        agreeing = {learner.server_id for learner in self.peer.learners() if learner.wish == wanted.members_crc}
+        agreeing = agreeing & self.in_step() | {self.replica.settings.server_id}
+        return wanted if self.members.has_quorum(agreeing) else None
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
@@ -347,7 +347,7 @@ class StateMachine:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def _carry_out(self) -> None:
+    def _run_effects(self) -> None:
         """Execute the peer's effects for the replica, and queue the others for the host, until there are no more."""
         peer, handlers = self.peer, self._handlers
         while True:
@@ -379,16 +379,16 @@ class StateMachine:
                 if isinstance(txn, ReconfigTxn):
                     changed = membership.parse(txn.data, f"the change of members at {segment.last_zxid:#x}")
                     self._changes.append((segment.last_zxid, changed))
-                    self._rise(changed)
+                    self._prepare_for_members(changed)
                     self.peer.config_logged(changed, segment.last_zxid)
         except (DamageError, FormatTooNewError, ConfigError) as error:
             raise InvariantError("I6", segment.first_zxid, str(error)) from error
 
-    def _rise(self, changed: Membership) -> None:
+    def _prepare_for_members(self, changed: Membership) -> None:
         """Prepare for a membership change that was logged, which may raise the format version."""
         self._note_version()
         if changed.ensemble_version > self.members.ensemble_version:
-            self._see_off(changed.ensemble_version)
+            self._drop_incompatible_learners(changed.ensemble_version)
 
     def _note_version(self) -> None:
         """Record on disk which format version the data directory may contain, for older releases to check.
@@ -398,11 +398,11 @@ class StateMachine:
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
         noted = GoOver(version, self.replica.tree.overflowed_zxid)
-        if noted != self._noted:
-            self._noted = noted
+        if noted != self._recorded_version:
+            self._recorded_version = noted
             self.effects.append(noted)
 
-    def _see_off(self, version: int) -> None:
+    def _drop_incompatible_learners(self, version: int) -> None:
         """Disconnect the learners that do not support `version`. These can only be servers that are about to join."""
         for learner in self.peer.learners():
             ability = self.peer.abilities.get(learner.server_id)
@@ -417,7 +417,7 @@ class StateMachine:
             self.members = self._changes.popleft()[1]
             self._note_version()
             self.peer.config_committed(self.members)
-        if self.replica.tree.overflowed_zxid > self._noted.overflowed_zxid:
+        if self.replica.tree.overflowed_zxid > self._recorded_version.overflowed_zxid:
             self._note_version()
 
     def _dropped(self, effect: Dropped) -> None:
@@ -430,7 +430,7 @@ class StateMachine:
         self._note_version()
 
     def _replaced(self, effect: Replaced) -> None:
-        assert self._installed is not None, "a snapshot was installed, but nobody gave its tree"
+        assert self._installed is not None, "a snapshot was installed without its tree"
         tree, crc = self._installed
         self._installed = None
         self.replica.replace(tree, crc)
@@ -476,7 +476,7 @@ class StateMachine:
             self.peer.broke(effect.link)
 
     def _send(self, effect: Send) -> None:
-        """Pass a Send to the host. Add the active sessions and the memory state to a Pong, as the peer knows neither."""
+        """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state."""
         message, role = effect.message, self.replica.role
         if type(message) is Pong and isinstance(role, Learning):
             effect = Send(

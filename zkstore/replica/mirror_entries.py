@@ -31,11 +31,11 @@ CREATES: Final = (kinds.CREATE, kinds.CREATE_OVERFLOWING)
 HALF_BYTES: Final = mirror.TICKET_BYTES // 2
 POINTER_BYTES: Final = 8
 """The memory that a subtree walk needs for each child of the current znode."""
-_ROWS_BYTES: Final = 64 << 10
-_SLICE: Final = 64
-_SHORT_ENTRIES_MAX: Final = 32
-_SHORT_LETTERS_MAX: Final = 4_000
-_WALK_BYTES: Final = 4 << 10
+_ROWS_BYTES: Final = 64 << 10  # The target size of a ROWS entry.
+_SLICE: Final = 64  # The number of siblings that a walk reads at once.
+_SHORT_ENTRIES_MAX: Final = 32  # ACLs beyond these two limits are not cached.
+_SHORT_CHARACTERS_MAX: Final = 4_000
+_WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
 _SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
 
 
@@ -91,7 +91,7 @@ def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
 
 def is_short(entries: kinds.AclEntries) -> bool:
     """Return whether an ACL is small enough for a cache, which may keep it after the znode is deleted."""
-    return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(entry[2]) for entry in entries]) <= _SHORT_LETTERS_MAX
+    return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(entry[2]) for entry in entries]) <= _SHORT_CHARACTERS_MAX
 
 
 def _acl_of(entries: kinds.AclEntries) -> tuple[Acl, ...]:
@@ -114,7 +114,7 @@ class Telling:
         self._acl_before = acl_before
         self._may_read = may_read
         self._is_readable: dict[bytes, bool] = {}
-        self._is_shown: dict[bytes, bool] = {}
+        self._is_visible: dict[bytes, bool] = {}
 
     def entries(self, steps: Iterable[Step]) -> list[Entry]:
         """Return the entries for the next steps."""
@@ -129,7 +129,7 @@ class Telling:
             else:
                 if kind != kinds.DELETE:
                     self._is_readable[path] = self._may_read(acl_set_by(part))
-                    self._is_shown.pop(path, None)
+                    self._is_visible.pop(path, None)
                 if not self.shows(path):
                     if path != self._top and self.shows(parent_of(path)):
                         entries.append((mirror.COUNTED, zxid, parent_of(path), -1 if kind == kinds.DELETE else 1))
@@ -142,26 +142,26 @@ class Telling:
 
     def shows(self, path: bytes) -> bool:
         """Return whether the client may read a znode and all its ancestors up to the mirror's root."""
-        known = self._is_shown
+        known = self._is_visible
         if path not in known:
-            line = [path]  # Iterate, because a path can be deeper than Python's recursion limit.
-            while line[-1] != self._top and parent_of(line[-1]) not in known:
-                line.append(parent_of(line[-1]))
-            is_shown = line[-1] == self._top or known[parent_of(line[-1])]
-            for each in reversed(line):
-                if is_shown and each not in self._is_readable:
+            chain = [path]  # Iterate, because a path can be deeper than Python's recursion limit.
+            while chain[-1] != self._top and parent_of(chain[-1]) not in known:
+                chain.append(parent_of(chain[-1]))
+            is_visible = chain[-1] == self._top or known[parent_of(chain[-1])]
+            for each in reversed(chain):
+                if is_visible and each not in self._is_readable:
                     self._is_readable[each] = self._may_read(self._acl_before(each))
-                is_shown = known[each] = is_shown and self._is_readable[each]
+                is_visible = known[each] = is_visible and self._is_readable[each]
         return known[path]
 
     def _set_acl(self, zxid: int, part: Sequence[Any]) -> list[Entry]:
         path = part[4]
-        was_shown = self.shows(path)
+        was_visible = self.shows(path)
         self._is_readable[path] = self._may_read(acl_set_by(part))
-        self._is_shown.clear()
-        if self.shows(path) == was_shown:
-            return [(mirror.ACL_SET, zxid, path, part[6])] if was_shown else []
-        if not was_shown:
+        self._is_visible.clear()
+        if self.shows(path) == was_visible:
+            return [(mirror.ACL_SET, zxid, path, part[6])] if was_visible else []
+        if not was_visible:
             self.opened.append(path)
         return [(mirror.REPLACED, zxid, path, False)]
 
@@ -176,8 +176,8 @@ class Rows:
         self._tree = tree
         self._may_read = may_read
         self._saved: dict[bytes, bytes] = {}  # The value is b"" if the znode did not exist.
-        self._gone: dict[bytes, dict[bytes, None]] = {}  # The deleted znodes, by parent.
-        self._passing: set[bytes] = set()  # Znodes created after the snapshot and deleted by the latest steps.
+        self._deleted: dict[bytes, dict[bytes, None]] = {}  # The deleted znodes, by parent.
+        self._transient: set[bytes] = set()  # Znodes created after the snapshot and deleted by the latest steps.
         self._slices = self._walk(top)
         self._saved_bytes = self._listed = 0
 
@@ -194,8 +194,8 @@ class Rows:
     def save(self, steps: Iterable[Step]) -> None:
         """Save the records that these steps are about to replace."""
         records, saved = self._tree.records, self._saved
-        while self._passing:  # There can be any number of these, so drop each one once it has left the tree.
-            if (path := self._passing.pop()) not in records:
+        while self._transient:  # There can be any number of these, so drop each one once it has left the tree.
+            if (path := self._transient.pop()) not in records:
                 self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
         for _, part in steps:
             kind, path = part[0], part[4]
@@ -204,9 +204,9 @@ class Rows:
                     saved[each] = records.get(each, b"")
                     self._saved_bytes += _SAVED_BYTES + len(each) + len(saved[each])
             if kind == kinds.DELETE and saved[path]:
-                self._gone.setdefault(parent_of(path), {})[path] = None
+                self._deleted.setdefault(parent_of(path), {})[path] = None
             elif kind == kinds.DELETE:
-                self._passing.add(path)
+                self._transient.add(path)
 
     def take(self) -> Entry | None:
         """Return the next ROWS entry, or None after the last."""
@@ -223,7 +223,7 @@ class Rows:
 
     def _walk(self, top: bytes) -> Iterator[tuple[list[bytes], list[bytes], int]]:
         """Yield batches of readable paths, with their data and Stats, and the size that each batch counts as."""
-        tree, saved, gone = self._tree, self._saved, self._gone
+        tree, saved, deleted = self._tree, self._saved, self._deleted
         parents: deque[bytes] = deque()
         siblings = [top]
         while True:
@@ -241,12 +241,12 @@ class Rows:
                     if not record or not self._may_read(acl_of(record)):
                         yield [], [], len(path)
                         continue
-                    if path in tree.children or path in gone:
+                    if path in tree.children or path in deleted:
                         parents.append(path)
                     yield [path], [record[: image_end(record)]], len(path) + len(record)
             if not parents:
                 return
             parent = parents.popleft()
-            living = tree.children.get(parent, {})
-            siblings = [*living, *(path for path in gone.get(parent, ()) if path not in living)]
+            current = tree.children.get(parent, {})
+            siblings = [*current, *(path for path in deleted.get(parent, ()) if path not in current)]
             self._listed = len(siblings) + len(parents)

@@ -34,14 +34,14 @@ from zkstore.wire.segment import Segment
 
 QUEUED_BYTES_MAX = 4 << 20
 """The limit on queued data for all mirrors of one connection together."""
-SAVED_SPARE = 10_000
+SAVED_SPARE = 10_000  # Snapshots may save this many records on top of the limit that depends on tree size.
 
-_PIECE_BYTES: Final = 150
-_FEED_BYTES: Final = 3 << 10
+_PIECE_BYTES: Final = 150  # The memory of a queued piece, excluding its body.
+_STREAM_BYTES: Final = 3 << 10  # The memory of an idle stream.
 _ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot counts as.
-_MARK_EVERY_MS: Final = 2000
-_FEW_TOPS: Final = 8
-_ACLS_KEPT: Final = 64
+_MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the current zxid.
+_FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
+_ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
 _NOTHING: Final[bytes] = msgpack.packb(())
 
 
@@ -112,7 +112,7 @@ class Feed:
     def weight_bytes(self) -> int:
         """The estimated memory of this stream."""
         rows_bytes = sum([rows.weight_bytes - _ROWS_BYTES for rows in self.rows]) if self.rows else 0
-        return _FEED_BYTES + len(self.top) + self.queued_bytes + rows_bytes
+        return _STREAM_BYTES + len(self.top) + self.queued_bytes + rows_bytes
 
     def send(self, status: Status, piece: Piece, key: bytes | None = None) -> None:
         """Send one frame. If `key` is given, it signs the frame's ticket."""
@@ -125,7 +125,7 @@ class Feed:
         self.conversation.tell(REPLY.pack(size, XID_MIRROR, zxid, 0) + HEAD.pack(self.number, status, ticket) + body)
 
 
-class _Told(NamedTuple):
+class _EncodedEntries(NamedTuple):
     """Encoded entries, which all clients share that get the same `verdicts` on the relevant ACLs."""
 
     verdicts: dict[tuple[Acl, ...], bool]
@@ -148,129 +148,129 @@ class Mirrors:
         self.recall: Callable[[Feed], None] | None = None
         self.key: bytes | None = None
         self._replica = replica
-        self._of: dict[Conversation, dict[int, Feed]] = {}
+        self._by_connection: dict[Conversation, dict[int, Feed]] = {}
         self._mark_due_ms = 0
 
     # --- requests ---------------------------------------------------------------------------------
 
     def ask(self, conversation: Conversation, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
-        feed = self._of.get(conversation, {}).get(request.number)
+        stream = self._by_connection.get(conversation, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
-        if feed is not None:
+        if stream is not None:
             if request.verb == Verb.MORE:
-                feed.untaken_bytes = max(0, feed.untaken_bytes - max(0, request.taken_bytes))
-                self._pump(feed)
+                stream.untaken_bytes = max(0, stream.untaken_bytes - max(0, request.taken_bytes))
+                self._pump(stream)
             elif request.verb == Verb.MARK:
-                self._mark(feed)
+                self._mark(stream)
             else:
-                self._close(feed)
+                self._close(stream)
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
             children = self._replica.tree.children.get(top, ())
-            if not conversation.may_take(_FEED_BYTES + len(top) + POINTER_BYTES * len(children)):
+            if not conversation.may_take(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
                 return False
             self._open(conversation, request)
         return True
 
     def _open(self, conversation: Conversation, request: MirrorRequest) -> None:
         replica, tree = self._replica, self._replica.tree
-        feed = Feed(replica, conversation, request.number, request.path or ROOT)
+        stream = Feed(replica, conversation, request.number, request.path or ROOT)
         is_new, ticket = request.zxid < 0, request.ticket or b""
         half = ticket[:HALF_BYTES]
-        if len(self._of.get(conversation, ())) >= mirror.MIRRORS_MAX:
-            feed.send(Status.TOO_MANY, Piece(_NOTHING))
+        if len(self._by_connection.get(conversation, ())) >= mirror.MIRRORS_MAX:
+            stream.send(Status.TOO_MANY, Piece(_NOTHING))
         elif request.zxid > tree.zxid:
-            feed.send(Status.TOO_EARLY, Piece(_NOTHING))
-        elif is_new and not feed.may_read(tree.acl(feed.top)):
-            feed.send(Status.CLOSED, Piece(_NOTHING))
+            stream.send(Status.TOO_EARLY, Piece(_NOTHING))
+        elif is_new and not stream.may_read(tree.acl(stream.top)):
+            stream.send(Status.CLOSED, Piece(_NOTHING))
         else:
-            self._of.setdefault(conversation, {})[feed.number] = feed
-            self.feeds.setdefault(feed.top, {})[feed] = None
+            self._by_connection.setdefault(conversation, {})[stream.number] = stream
+            self.feeds.setdefault(stream.top, {})[stream] = None
             if ticket and request.zxid < tree.zxid and self.recall is not None:
                 is_trusted = self.key is None or compare_digest(
-                    ticket, mirror_entries.sealed(self.key, feed.viewpoint, request.zxid, half)
+                    ticket, mirror_entries.sealed(self.key, stream.viewpoint, request.zxid, half)
                 )
-                feed.gap = Gap(feed.top, feed.identities, request.zxid, half, tree.zxid, is_trusted)
-            elif not compare_digest(half, mirror_entries.ticket(feed.viewpoint, tree.zxid, replica.applied_crc)):
-                self._replace(feed, has_gap=not is_new)
-            self._mark(feed)
+                stream.gap = Gap(stream.top, stream.identities, request.zxid, half, tree.zxid, is_trusted)
+            elif not compare_digest(half, mirror_entries.ticket(stream.viewpoint, tree.zxid, replica.applied_crc)):
+                self._replace(stream, has_gap=not is_new)
+            self._mark(stream)
 
-    def _close(self, feed: Feed) -> None:
-        if not feed.is_open:
+    def _close(self, stream: Feed) -> None:
+        if not stream.is_open:
             return
-        feed.is_open = False
-        feed.queue.clear()
-        feed.rows.clear()
-        del self.feeds[feed.top][feed], self._of[feed.conversation][feed.number]
-        if not self.feeds[feed.top]:
-            del self.feeds[feed.top]
-        if not self._of[feed.conversation]:
-            del self._of[feed.conversation]
+        stream.is_open = False
+        stream.queue.clear()
+        stream.rows.clear()
+        del self.feeds[stream.top][stream], self._by_connection[stream.conversation][stream.number]
+        if not self.feeds[stream.top]:
+            del self.feeds[stream.top]
+        if not self._by_connection[stream.conversation]:
+            del self._by_connection[stream.conversation]
 
     def drop(self, conversation: Conversation) -> None:
         """Close the streams of a connection that has ended."""
-        for feed in list(self._of.get(conversation, {}).values()):
-            self._close(feed)
+        for stream in list(self._by_connection.get(conversation, {}).values()):
+            self._close(stream)
 
     def weight_bytes(self, conversation: Conversation) -> int:
         """Estimate the memory of a connection's streams."""
-        feeds = self._of.get(conversation)
-        return sum([feed.weight_bytes for feed in feeds.values()]) if feeds else 0
+        feeds = self._by_connection.get(conversation)
+        return sum([stream.weight_bytes for stream in feeds.values()]) if feeds else 0
 
     def identified(self, conversation: Conversation) -> None:
         """Resend a connection's mirrors after a login, because it may now read more."""
-        for feed in list(self._of.get(conversation, {}).values()):
-            if feed.identities == conversation.identities:
+        for stream in list(self._by_connection.get(conversation, {}).values()):
+            if stream.identities == conversation.identities:
                 continue
-            if feed.queue or feed.gap is not None:
-                self._overrun(feed)  # The queued data was filtered for the old identities, and needs their tickets.
+            if stream.queue or stream.gap is not None:
+                self._overrun(stream)  # The queued data was filtered for the old identities, and needs their tickets.
             else:
-                feed.identify(self._replica)
-                self._replace(feed, has_gap=False)
-                self._mark(feed)
+                stream.identify(self._replica)
+                self._replace(stream, has_gap=False)
+                self._mark(stream)
 
     def tick(self) -> None:
         """Advance idle mirrors periodically, so that they can resume from a part of the log that is still kept."""
         replica = self._replica
         if replica.now_ms >= self._mark_due_ms:
             self._mark_due_ms = replica.now_ms + _MARK_EVERY_MS
-            for feed in [feed for feeds in self.feeds.values() for feed in feeds]:
-                if feed.zxid < replica.tree.zxid and not feed.queue:
-                    self._mark(feed)
-            for feeds in list(self._of.values()):
-                self._shed([feed for feed in feeds.values() if feed.rows])
+            for stream in [stream for feeds in self.feeds.values() for stream in feeds]:
+                if stream.zxid < replica.tree.zxid and not stream.queue:
+                    self._mark(stream)
+            for feeds in list(self._by_connection.values()):
+                self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
 
-    def _shed(self, feeds: list[Feed]) -> None:
-        """End streams of one connection if their unsent snapshots save more records than a copy of the tree would need."""
+    def _limit_saved_records(self, feeds: list[Feed]) -> None:
+        """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
         room = 2 * len(self._replica.tree.records) + SAVED_SPARE
-        for feed in feeds:
-            room -= (count := sum(rows.saved_count for rows in feed.rows))
+        for stream in feeds:
+            room -= (count := sum(rows.saved_count for rows in stream.rows))
             if room < 0:
                 room += count
-                feed.send(Status.OVERRUN, Piece(_NOTHING))
-                self._close(feed)
+                stream.send(Status.OVERRUN, Piece(_NOTHING))
+                self._close(stream)
 
-    def recalled(self, feed: Feed, piece: Piece | None) -> None:
-        """Send the next piece of a stream's gap. If `piece` is None, the log cannot supply it, so resend the subtree."""
-        feed.is_recalling = False
-        gap = feed.gap
-        if not feed.is_open or gap is None:
+    def recalled(self, stream: Feed, piece: Piece | None) -> None:
+        """Send the next piece of a stream's gap. If the log could not supply one (None), resend the subtree."""
+        stream.is_recalling = False
+        gap = stream.gap
+        if not stream.is_open or gap is None:
             return
         if piece is None or piece.crc is None:
-            feed.gap, feed.is_overrun, feed.queued_bytes = None, False, 0
-            feed.queue.clear()
-            feed.rows.clear()
-            feed.identify(self._replica)
-            self._replace(feed, has_gap=True)
-            self._mark(feed)
+            stream.gap, stream.is_overrun, stream.queued_bytes = None, False, 0
+            stream.queue.clear()
+            stream.rows.clear()
+            stream.identify(self._replica)
+            self._replace(stream, has_gap=True)
+            self._mark(stream)
             return
-        ticket = mirror_entries.ticket(feed.viewpoint, piece.zxid, piece.crc)
-        feed.gap = gap._replace(after_zxid=piece.zxid, ticket=ticket) if piece.zxid < gap.end_zxid else None
+        ticket = mirror_entries.ticket(stream.viewpoint, piece.zxid, piece.crc)
+        stream.gap = gap._replace(after_zxid=piece.zxid, ticket=ticket) if piece.zxid < gap.end_zxid else None
         # Signing a past zxid would turn a ticket that the client computed into a trusted one.
-        feed.send(Status.BEHIND, piece, self.key if gap.is_trusted or feed.gap is None else None)
-        self._pump(feed)
+        stream.send(Status.BEHIND, piece, self.key if gap.is_trusted or stream.gap is None else None)
+        self._pump(stream)
 
     # --- commits ----------------------------------------------------------------------------------
 
@@ -287,114 +287,114 @@ class Mirrors:
         if any(part[0] == SET_ACL for steps in found.values() for _, part in steps):
             return True
         for top, steps in found.items():
-            self._tell(top, steps, segment.last_zxid, segment.crc)
+            self._publish_steps(top, steps, segment.last_zxid, segment.crc)
         return False
 
     def before(self, zxid: int, txn: Sequence[Any]) -> list[tuple[Feed, bytes]]:
         """Publish one txn that is about to be applied. Pass the result to `after_txn`."""
         found = mirror_entries.steps_by_top(zxid, (txn,), self.feeds)
-        return [each for top, steps in found.items() for each in self._tell(top, steps, 0, None)]
+        return [each for top, steps in found.items() for each in self._publish_steps(top, steps, 0, None)]
 
     def after(self, opened: Iterable[tuple[Feed, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""
-        for feed, path in opened:
-            self._queue(feed, Rows(self._replica.tree, path, feed.may_read))
+        for stream, path in opened:
+            self._queue(stream, Rows(self._replica.tree, path, stream.may_read))
 
     def finish(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
-        for feed in [feed for feeds in self.feeds.values() for feed in feeds]:
-            if feed.zxid < 0:
-                self._mark(feed)
+        for stream in [stream for feeds in self.feeds.values() for stream in feeds]:
+            if stream.zxid < 0:
+                self._mark(stream)
 
-    def _tell(self, top: bytes, steps: list[Step], zxid: int, crc: int | None) -> list[tuple[Feed, bytes]]:
-        variants: list[_Told] = []
+    def _publish_steps(self, top: bytes, steps: list[Step], zxid: int, crc: int | None) -> list[tuple[Feed, bytes]]:
+        variants: list[_EncodedEntries] = []
         opened = []
-        for feed in list(self.feeds.get(top, ())):
-            if feed.rows:
-                before = feed.weight_bytes
-                for rows in feed.rows:
+        for stream in list(self.feeds.get(top, ())):
+            if stream.rows:
+                before = stream.weight_bytes
+                for rows in stream.rows:
                     rows.save(steps)
-                feed.conversation.took(max(0, feed.weight_bytes - before))
-            if feed.is_overrun or not feed.is_open:
+                stream.conversation.took(max(0, stream.weight_bytes - before))
+            if stream.is_overrun or not stream.is_open:
                 continue
-            for told in variants:
-                if not told.verdicts or all(feed.may_read(acl) == may for acl, may in told.verdicts.items()):
+            for encoded in variants:
+                if not encoded.verdicts or all(stream.may_read(acl) == may for acl, may in encoded.verdicts.items()):
                     break
             else:
-                variants.append(told := self._told(feed, steps))
-            if told.body != _NOTHING:
-                self._queue(feed, Piece(told.body, zxid, crc))
-                self._pump(feed)
-            if told.opened:
-                opened += [(feed, path) for path in told.opened]
+                variants.append(encoded := self._encode(stream, steps))
+            if encoded.body != _NOTHING:
+                self._queue(stream, Piece(encoded.body, zxid, crc))
+                self._pump(stream)
+            if encoded.opened:
+                opened += [(stream, path) for path in encoded.opened]
         return opened
 
-    def _told(self, feed: Feed, steps: list[Step]) -> _Told:
+    def _encode(self, stream: Feed, steps: list[Step]) -> _EncodedEntries:
         verdicts: dict[tuple[Acl, ...], bool] = {}
 
         def may_read(acl: tuple[Acl, ...]) -> bool:
-            return acl is OPEN_ACL or verdicts.setdefault(acl, feed.may_read(acl))
+            return acl is OPEN_ACL or verdicts.setdefault(acl, stream.may_read(acl))
 
-        telling = Telling(feed.top, self._replica.tree.acl, may_read)
-        return _Told(verdicts, msgpack.packb(telling.entries(steps)), telling.opened)
+        builder = Telling(stream.top, self._replica.tree.acl, may_read)
+        return _EncodedEntries(verdicts, msgpack.packb(builder.entries(steps)), builder.opened)
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def _replace(self, feed: Feed, *, has_gap: bool) -> None:
+    def _replace(self, stream: Feed, *, has_gap: bool) -> None:
         tree = self._replica.tree
-        self._queue(feed, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, feed.top, has_gap)])))
-        self._queue(feed, Rows(tree, feed.top, feed.may_read))
+        self._queue(stream, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, stream.top, has_gap)])))
+        self._queue(stream, Rows(tree, stream.top, stream.may_read))
 
-    def _mark(self, feed: Feed) -> None:
-        self._queue(feed, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
-        self._pump(feed)
+    def _mark(self, stream: Feed) -> None:
+        self._queue(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
+        self._pump(stream)
 
-    def _queue(self, feed: Feed, item: Piece | Rows) -> None:
-        if not feed.is_open or feed.is_overrun:
+    def _queue(self, stream: Feed, item: Piece | Rows) -> None:
+        if not stream.is_open or stream.is_overrun:
             return
         # Always queue a change whole, however large it is. Otherwise a stream might never make progress.
-        if feed.zxid >= 0 and feed.queued_bytes > QUEUED_BYTES_MAX // len(self._of[feed.conversation]):
-            feed.is_overrun = True
+        if stream.zxid >= 0 and stream.queued_bytes > QUEUED_BYTES_MAX // len(self._by_connection[stream.conversation]):
+            stream.is_overrun = True
             return
-        feed.queue.append(item)
-        feed.queued_bytes += _weight(item)
+        stream.queue.append(item)
+        stream.queued_bytes += _queued_size(item)
         if isinstance(item, Rows):
-            feed.rows.append(item)
-        feed.zxid = -1 if isinstance(item, Rows) or item.crc is None else item.zxid
-        feed.conversation.took(item.weight_bytes if isinstance(item, Rows) else _weight(item))
+            stream.rows.append(item)
+        stream.zxid = -1 if isinstance(item, Rows) or item.crc is None else item.zxid
+        stream.conversation.took(item.weight_bytes if isinstance(item, Rows) else _queued_size(item))
 
-    def _overrun(self, feed: Feed) -> None:
-        feed.is_overrun = True
-        self._pump(feed)
+    def _overrun(self, stream: Feed) -> None:
+        stream.is_overrun = True
+        self._pump(stream)
 
-    def _pump(self, feed: Feed) -> None:
+    def _pump(self, stream: Feed) -> None:
         """Send as much as the client's flow-control window allows."""
-        queue = feed.queue
-        while feed.is_open and feed.untaken_bytes < mirror.WINDOW_BYTES:
-            if feed.gap is not None:
-                if not feed.is_recalling and self.recall is not None:
-                    feed.is_recalling = True
-                    self.recall(feed)
+        queue = stream.queue
+        while stream.is_open and stream.untaken_bytes < mirror.WINDOW_BYTES:
+            if stream.gap is not None:
+                if not stream.is_recalling and self.recall is not None:
+                    stream.is_recalling = True
+                    self.recall(stream)
                 return
             if not queue:
-                if feed.is_overrun:
-                    feed.send(Status.OVERRUN, Piece(_NOTHING))
-                    self._close(feed)
+                if stream.is_overrun:
+                    stream.send(Status.OVERRUN, Piece(_NOTHING))
+                    self._close(stream)
                 return
             item = queue[0]
             if isinstance(item, Rows):
                 before = item.weight_bytes
                 if (entry := item.take()) is not None:
-                    feed.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
-                    feed.conversation.took(max(0, item.weight_bytes - before))
+                    stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
+                    stream.conversation.took(max(0, item.weight_bytes - before))
                     continue
-            feed.queued_bytes -= _weight(queue.popleft())
+            stream.queued_bytes -= _queued_size(queue.popleft())
             if isinstance(item, Rows):
-                feed.rows.remove(item)
+                stream.rows.remove(item)
             elif item.crc is None:
-                feed.send(Status.PARTIAL, item)
+                stream.send(Status.PARTIAL, item)
             else:
-                feed.send(Status.BEHIND if queue or feed.is_overrun else Status.CURRENT, item, self.key)
+                stream.send(Status.BEHIND if queue or stream.is_overrun else Status.CURRENT, item, self.key)
 
 
 def _may_read(
@@ -404,11 +404,11 @@ def _may_read(
     if verdict is None:
         verdict = replica.allows(acl, acls.READ, identities)
         if mirror_entries.is_short(acl):
-            if len(verdicts) >= _ACLS_KEPT:
+            if len(verdicts) >= _ACL_CACHE_SIZE:
                 verdicts.clear()
             verdicts[acl] = verdict
     return verdict
 
 
-def _weight(item: Piece | Rows) -> int:
+def _queued_size(item: Piece | Rows) -> int:
     return _ROWS_BYTES if isinstance(item, Rows) else len(item.body) + _PIECE_BYTES

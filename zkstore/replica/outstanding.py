@@ -49,7 +49,7 @@ make_prospect: Final = partial(tuple.__new__, Prospect)
 GONE: Final = Prospect(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
 """The record of a znode that will not exist."""
 
-NEWBORN: Final = Prospect(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
+NEW_ZNODE: Final = Prospect(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
 """The record shared by all fast-path creates. It needs no zxid, because any later change replaces it."""
 
 ProspectFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
@@ -70,13 +70,13 @@ class Outstanding:
     A path is in at most one of the two dicts. The fast paths use them directly, but never inside a multi.
     """
 
-    __slots__ = ("_births", "_tree", "_undo", "prospects", "sets")
+    __slots__ = ("_new_ephemerals", "_tree", "_undo", "prospects", "sets")
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self.prospects: dict[bytes, ProspectFields] = {}
         self.sets: dict[bytes, SetDataFields] = {}
-        self._births: dict[int, dict[bytes, int]] = {}
+        self._new_ephemerals: dict[int, dict[bytes, int]] = {}
         self._undo: dict[bytes, _Before] | None = None
 
     def __len__(self) -> int:
@@ -85,13 +85,13 @@ class Outstanding:
     @property
     def overflows(self) -> bool:
         """Whether a sequence counter will become negative."""
-        return any(prospect[4] < 0 for prospect in self.prospects.values())
+        return any(change[4] < 0 for change in self.prospects.values())
 
     def look(self, path: bytes) -> Prospect | None:
         """Return a znode's state after all outstanding txns, or None if it will not exist."""
-        prospect = self.prospects.get(path)
-        if prospect is not None:
-            return make_prospect(prospect) if prospect[1] else None
+        change = self.prospects.get(path)
+        if change is not None:
+            return make_prospect(change) if change[1] else None
         record = self._tree.records.get(path)
         if record is None:
             return None
@@ -111,17 +111,17 @@ class Outstanding:
             version = self.sets[path][6]
         return make_prospect((0, True, version, aversion, created, num_children, owner, acl))
 
-    def expect(self, path: bytes, prospect: Prospect) -> None:
+    def expect(self, path: bytes, change: Prospect) -> None:
         """Store the change record of a txn that has just been proposed."""
         set_before = self.sets.pop(path, None)
         if self._undo is not None and path not in self._undo:
             self._undo[path] = self.prospects.get(path), set_before
-        self.prospects[path] = prospect
+        self.prospects[path] = change
 
     def retire(self, path: bytes, zxid: int) -> None:
         """Drop a znode's change record now that txn `zxid` is applied, unless a later txn has replaced it."""
-        prospect = self.prospects.get(path)
-        if prospect is NEWBORN or (prospect is not None and prospect[0] == zxid):
+        change = self.prospects.get(path)
+        if change is NEW_ZNODE or (change is not None and change[0] == zxid):
             del self.prospects[path]
 
     def retire_set(self, txn: SetDataFields, zxid: int) -> None:
@@ -135,33 +135,33 @@ class Outstanding:
         """Drop all change records, because their txns were applied or lost."""
         self.prospects.clear()
         self.sets.clear()
-        self._births.clear()
+        self._new_ephemerals.clear()
 
     # --- outstanding ephemerals -------------------------------------------------------------------
 
     def note_birth(self, session_id: int, path: bytes) -> None:
         """Record that the creation of an ephemeral znode was proposed."""
-        births = self._births.setdefault(session_id, {})
-        births[path] = births.get(path, 0) + 1
+        counts = self._new_ephemerals.setdefault(session_id, {})
+        counts[path] = counts.get(path, 0) + 1
 
     def retire_birth(self, session_id: int, path: bytes) -> None:
         """Record that a proposed ephemeral znode was created or rolled back."""
-        births = self._births.get(session_id)
-        if births is not None and path in births:
-            births[path] -= 1
-            if not births[path]:
-                del births[path]
-                if not births:
-                    del self._births[session_id]
+        counts = self._new_ephemerals.get(session_id)
+        if counts is not None and path in counts:
+            counts[path] -= 1
+            if not counts[path]:
+                del counts[path]
+                if not counts:
+                    del self._new_ephemerals[session_id]
 
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
         held, prospects = self._tree.ephemerals.get(session_id, {}), self.prospects
         owned = []
-        for path in held | dict.fromkeys(self._births.get(session_id, ())):
-            prospect = prospects.get(path)
+        for path in held | dict.fromkeys(self._new_ephemerals.get(session_id, ())):
+            change = prospects.get(path)
             # Avoid `look`: most have no change record, and a session can own tens of thousands.
-            will_own = path in held if prospect is None else prospect[1] and prospect[6] == session_id
+            will_own = path in held if change is None else change[1] and change[6] == session_id
             if will_own:
                 owned.append(path)
         return owned
@@ -178,12 +178,12 @@ class Outstanding:
 
     def take_back(self) -> None:
         """Undo the changes made since `begin`."""
-        assert self._undo is not None, "nothing was begun"
-        for path, (prospect, set_before) in self._undo.items():
-            if prospect is None:
+        assert self._undo is not None, "rollback without begin"
+        for path, (change, set_before) in self._undo.items():
+            if change is None:
                 del self.prospects[path]
             else:
-                self.prospects[path] = prospect
+                self.prospects[path] = change
             if set_before is not None:
                 self.sets[path] = set_before
         self._undo = None

@@ -36,7 +36,7 @@ class ReadOnly(Idle):
     def __init__(self, replica: ReplicaState, reason: str) -> None:
         super().__init__(reason)
         self._replica = replica
-        self._unanswered: list[Proposal] = []
+        self._refused: list[Proposal] = []
 
     def has_session(self, session_id: int) -> bool:
         """Return whether this is a live local session."""
@@ -50,7 +50,7 @@ class ReadOnly(Idle):
         """Queue the refusal of a write."""
         failure = NotReadOnlyError.code, b""
         refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, self._replica.now_ms, (), failure)
-        self._unanswered.append(refused)
+        self._refused.append(refused)
         return refused
 
     def propose_set(
@@ -71,9 +71,9 @@ class ReadOnly(Idle):
 
     def answer(self) -> None:
         """Reply to the writes that were refused since the last call."""
-        while self._unanswered:
-            unanswered, self._unanswered = self._unanswered, []
-            for proposal in unanswered:
+        while self._refused:
+            batch, self._refused = self._refused, []
+            for proposal in batch:
                 conversation = proposal.conversation
                 assert isinstance(conversation, Conversation) and proposal.failure is not None
                 answer_proposal(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)

@@ -43,7 +43,7 @@ from zkstore.wire.segment import Segment
 from zkstore.zab.membership import Membership
 
 _SIZE: Final = attrgetter("size")
-_DIGESTS_KEPT: Final = 1024
+_DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
 _SERVING: Final = ConversationState.SERVING  # Enum members are slow to look up in Python 3.11.
 
 
@@ -51,7 +51,14 @@ class Replica(ReplicaState):
     """One server's replica of the state, and the operations that drive it."""
 
     __slots__ = (
-        "_answers_early", "_commits", "_has_tree", "_idle_since_ms", "_recent", "_serve", "_serve_all", "_throttle",
+        "_commits",
+        "_has_tree",
+        "_idle_since_ms",
+        "_recent",
+        "_replies_early",
+        "_serve",
+        "_serve_all",
+        "_throttle",
     )  # fmt: skip
 
     def __init__(
@@ -68,10 +75,10 @@ class Replica(ReplicaState):
         super().__init__(tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, make_password=make_password)
         self._throttle = None if settings.requests is None else RequestThrottle(self, settings.requests)
         self._serve = requests.serve if self._throttle is None else self._throttle.serve
-        sees_each = self._throttle is not None or settings.refuses_early
-        self._serve_all = None if self.passes is None or sees_each else self.passes.serve_all
+        needs_each_request = self._throttle is not None or settings.refuses_early
+        self._serve_all = None if self.passes is None or needs_each_request else self.passes.serve_all
         self._idle_since_ms = now_ms
-        self._answers_early = False
+        self._replies_early = False
 
     def _set_tree(self, tree: Tree, crc: int) -> None:
         super()._set_tree(tree, crc)
@@ -83,13 +90,13 @@ class Replica(ReplicaState):
 
     def lead(self, epoch: int = 0, ensemble: OtherServers = ALONE, members: Membership | None = None) -> Leading:
         """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
-        assert not self._pending, "a leader begins with what is committed"
+        assert not self._pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
         self.local.restart(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
-        self._answers_early = members is None
+        self._replies_early = members is None
         self.role = leading = Leading(self, epoch, ensemble, reconfiguration)
         newcomers.go_on(self)
         return leading
@@ -99,7 +106,7 @@ class Replica(ReplicaState):
         self._end_read_only()
         self.local.restart(self.now_ms)
         self.epoch_zxid = epoch << 32
-        self._answers_early = True
+        self._replies_early = True
         self.role = learning = Learning(self, ensemble, link)
         newcomers.go_on(self)
         return learning
@@ -111,7 +118,7 @@ class Replica(ReplicaState):
         """
         if not self.role.is_read_only:
             newcomers.expect_leader(self, expects_leader or self.held is not None)
-            self._serve_nobody(reason)
+            self._become_idle(reason)
 
     def part(self, is_parting: bool) -> None:
         """Set whether this server is about to switch to another ensemble.
@@ -121,7 +128,7 @@ class Replica(ReplicaState):
         """
         newcomers.part(self, is_parting)
 
-    def _serve_nobody(self, reason: str) -> None:
+    def _become_idle(self, reason: str) -> None:
         self.role = Idle(reason)
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
@@ -149,7 +156,7 @@ class Replica(ReplicaState):
 
     def _end_read_only(self) -> None:
         if self.role.is_read_only:
-            self._serve_nobody("read-only mode ends")
+            self._become_idle("read-only mode ends")
 
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
@@ -238,7 +245,7 @@ class Replica(ReplicaState):
             raise InvariantError(
                 "I8",
                 segment.first_zxid,
-                f"the segment continues {segment.prev_zxid:#x}, crc {segment.prev_crc:08x}; what was learned ends at"
+                f"the segment continues {segment.prev_zxid:#x}, crc {segment.prev_crc:08x}; the previous one ends at"
                 f" {self.learned_zxid:#x}, crc {self.learned_crc:08x}",
             )
         txns = segments.txns(segment)
@@ -250,7 +257,7 @@ class Replica(ReplicaState):
     def drop_after(self, zxid: int) -> None:
         """Discard the uncommitted segments after `zxid`, which must be the end of a segment."""
         if zxid < self.tree.zxid:
-            raise InvariantError("I14", self.tree.zxid, f"committed, and to be cut off at {zxid:#x}")
+            raise InvariantError("I14", self.tree.zxid, f"committed txns would be truncated at {zxid:#x}")
         while self._pending and self._pending[-1][0].last_zxid > zxid:
             _, proposals = self._pending.pop()
             self.pending_count -= len(proposals)
@@ -259,7 +266,7 @@ class Replica(ReplicaState):
     def replace(self, tree: Tree, crc: int) -> None:
         """Replace all state with a snapshot's tree. `crc` is that of the last segment in it."""
         self._end_read_only()
-        assert not self.role.is_serving, "the tree is replaced under clients' feet"
+        assert not self.role.is_serving, "the tree must not be replaced while clients are served"
         self._pending.clear()
         self.pending_count = 0
         self._set_tree(tree, crc)
@@ -284,13 +291,13 @@ class Replica(ReplicaState):
             self.applied_crc = segment.crc
             if self.audit is not None:
                 self.audit(proposals)
-            tells_each = mirrors.announce(segment, proposals) if mirrors.feeds else False
-            if syncs.waiting or witness is not None or tells_each:
+            publishes_each = mirrors.announce(segment, proposals) if mirrors.feeds else False
+            if syncs.waiting or witness is not None or publishes_each:
                 for number, proposal in enumerate(proposals, segment.first_zxid):
                     syncs.answer_before(number)
                     if isinstance(proposal.conversation, Conversation):
                         answers.answer_syncs(self, proposal.conversation)
-                    opened = mirrors.before(number, proposal.txn) if tells_each else None
+                    opened = mirrors.before(number, proposal.txn) if publishes_each else None
                     if witness is None:
                         commits.commit(proposal, number)
                     else:
@@ -300,11 +307,11 @@ class Replica(ReplicaState):
                         witness.after(number, txn)
                     if opened:
                         mirrors.after(opened)
-                if tells_each:
+                if publishes_each:
                     mirrors.finish()
             else:
                 commits.commit_all(proposals, segment.first_zxid)
-            if len(self.ready) == 1 and self._answers_early and self.send_early is not None:
+            if len(self.ready) == 1 and self._replies_early and self.send_early is not None:
                 # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
                 self.send_early()
             if self.role.is_serving:
@@ -320,7 +327,7 @@ class Replica(ReplicaState):
                 self._keep_digest()
         if syncs.waiting:
             syncs.answer_due(tree.zxid)
-        assert pending or not len(self.outstanding) or self.role.open_count, "prospects outlive what they were made of"
+        assert pending or not len(self.outstanding) or self.role.open_count, "change records outlived their txns"
 
 
 compiled.bind(Replica)

@@ -62,7 +62,7 @@ class OtherServers(Protocol):
         """Switch a standalone server to this format version. Return False if that is not possible."""
 
     def wanted_members(self) -> Membership | None:
-        """Return the membership in this server's configuration, if it is new and a quorum has the same, or else None."""
+        """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
@@ -213,23 +213,23 @@ class Idle:
         return False
 
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
-        raise self._nobody_is_served()
+        raise self._not_serving_error()
 
     def propose_set(
         self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        raise self._nobody_is_served()
+        raise self._not_serving_error()
 
     def propose_create(
         self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
-        raise self._nobody_is_served()
+        raise self._not_serving_error()
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
-        raise self._nobody_is_served()
+        raise self._not_serving_error()
 
-    def _nobody_is_served(self) -> AssertionError:
-        return AssertionError("a request, but no conversation has a session in a server without a leader")
+    def _not_serving_error(self) -> AssertionError:
+        return AssertionError("a server without a leader has no sessions, but received a request")
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
         """Close the connection, so that the client tries another server."""

@@ -21,7 +21,7 @@ from zkstore.model.acl import Identity
 from zkstore.wire.digest_md5 import DIGEST_URI, REALM, directives, proof_of, secrets_of
 
 _RESPONSE_BYTES_MAX: Final = 4096  # RFC 2831 requires a response to be shorter than this.
-_NOBODYS_PASSWORD: Final = "nobody"
+_DUMMY_PASSWORD: Final = "nobody"
 
 
 _KERBEROS_TOKEN: Final = b"\x60"
@@ -74,19 +74,19 @@ class SaslSettings:
 class Exchange:
     """A `SaslLogin` by DIGEST-MD5."""
 
-    __slots__ = ("_asked", "_nonce", "_passwords", "user")
+    __slots__ = ("_challenge_sent", "_nonce", "_passwords", "user")
 
     def __init__(self, passwords: Mapping[str, str], nonce: str) -> None:
         """`nonce` must be a fresh random string of letters and digits."""
         self._passwords = passwords
         self._nonce = nonce
-        self._asked = False
+        self._challenge_sent = False
         self.user: str | None = None
 
     def step(self, token: bytes) -> bytes:
         """Take the client's next token, and return the server's."""
-        if not self._asked:  # The first token's contents are ignored, as in Apache's server.
-            self._asked = True
+        if not self._challenge_sent:  # The first token's contents are ignored, as in Apache's server.
+            self._challenge_sent = True
             return f'realm="{REALM}",nonce="{self._nonce}",charset=utf-8,algorithm=md5-sess'.encode()
         if self.user is not None or len(token) >= _RESPONSE_BYTES_MAX:
             raise AuthFailedError
@@ -106,7 +106,7 @@ class Exchange:
         if not fits:
             raise AuthFailedError
         # Do the same work for an unknown user, so that timing does not reveal which users exist.
-        password = self._passwords.get(user, _NOBODYS_PASSWORD)
+        password = self._passwords.get(user, _DUMMY_PASSWORD)
         for secret in secrets_of(user, REALM, password):
             proof = proof_of(secret, b"AUTHENTICATE:", fields)
             if hmac.compare_digest(proof, fields.get(b"response", b"")) and user in self._passwords:

@@ -55,7 +55,7 @@ def alone(
     settings = PeerSettings(
         replica.settings.server_id, replica.make_password(), tick_ms=replica.settings.tick_ms, is_alone=True
     )
-    line = membership.parse_member(settings.server_id, "localhost:2888:3888", "a server alone")
+    line = membership.parse_member(settings.server_id, "localhost:2888:3888", "a standalone server")
     members = Membership((line,), ensemble_version=version)
     zxid, crc = replica.learned_zxid, replica.learned_crc
     epoch = zxids.epoch_of(zxid)

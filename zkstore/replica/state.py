@@ -33,7 +33,7 @@ from zkstore.wire.segment import Segment
 
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
-_NOTICES_MAX: Final = 20
+_NOTICES_MAX: Final = 20  # Bounds the messages that wait to be logged.
 
 
 class Audit(Protocol):

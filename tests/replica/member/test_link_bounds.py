@@ -12,7 +12,7 @@ from zkstore import limits
 from zkstore.errors import IdentityLimitError
 from zkstore.model.acl import OPEN_ACL, Identity
 from zkstore.replica.clients.identification import identify
-from zkstore.replica.clients.requests import LOOK_EVERY
+from zkstore.replica.clients.requests import BACKPRESSURE_INTERVAL
 from zkstore.wire import jute, message_codec
 from zkstore.wire.messages import Forward, Forwards, Revalidate
 from zkstore.wire.multi import MultiRequest
@@ -60,7 +60,7 @@ def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensembl
 def test_a_client_with_long_identities_cannot_put_many_writes_before_its_neighbours(follower: Host) -> None:
     client = with_long_identities(follower, 30)
     client.receive(sets(2000))
-    assert len(client.conversation.waiting) == LOOK_EVERY
+    assert len(client.conversation.waiting) == BACKPRESSURE_INTERVAL
     assert client.is_blocked
 
 

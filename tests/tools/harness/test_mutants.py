@@ -120,7 +120,7 @@ def _a_multi_that_checks_nothing(patch: Patch) -> None:
 
 
 def _permissions_that_nobody_checks(patch: Patch) -> None:
-    patch.setattr("zkstore.replica.leading.prepare.Preparation._demand", lambda *_: None)
+    patch.setattr("zkstore.replica.leading.prepare.Preparation._check_acl", lambda *_: None)
 
 
 def _a_read_at_the_wrong_zxid(patch: Patch) -> None:

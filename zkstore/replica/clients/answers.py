@@ -35,7 +35,7 @@ _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConversationState.ENDED
-_COPIED_BYTES_MAX: Final = 1 << 13
+_COPIED_BYTES_MAX: Final = 1 << 13  # The fast path copies records up to this size into the reply.
 
 TOO_LATE: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
@@ -78,16 +78,18 @@ def answer_proposal(
     if conversation.state is _ENDED:
         return
     first = conversation.waiting.popleft()
-    assert first is proposal, f"{conversation!r} expected an answer to {first}, not to {proposal}"
+    assert first is proposal, f"{conversation!r} expected a reply to {first}, not to {proposal}"
     now_ms = replica.now_ms
-    _note_update(replica, conversation, zxid, now_ms, now_ms - proposal.started_ms)
+    _record_write_stats(replica, conversation, zxid, now_ms, now_ms - proposal.started_ms)
     conversation.put(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
     # Call this only if needed: it settles the tree, which would defeat `model.late_counts`.
     if conversation.waiting and type(conversation.waiting[0]) is not Proposal:
         answer_deferred(replica, conversation)
 
 
-def _note_update(replica: ReplicaState, conversation: Conversation, zxid: int, now_ms: int, latency_ms: int) -> None:
+def _record_write_stats(
+    replica: ReplicaState, conversation: Conversation, zxid: int, now_ms: int, latency_ms: int
+) -> None:
     """Update the statistics of the four-letter words for one completed write."""
     conversation.last_zxid = zxid
     conversation.last_response_ms = now_ms
@@ -104,7 +106,7 @@ def answer_sync(replica: ReplicaState, conversation: Conversation, sync: Pending
         return
     sync.is_answered = True
     first = conversation.waiting.popleft()
-    assert first is sync, f"{conversation!r} expected an answer to {first}, not to {sync}"
+    assert first is sync, f"{conversation!r} expected a reply to {first}, not to {sync}"
     conversation.deferred_bytes -= len(sync.body)
     answer_read(replica, conversation, sync.xid, Opcode.SYNC, Reader(sync.body))
     answer_deferred(replica, conversation)

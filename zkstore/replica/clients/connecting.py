@@ -38,7 +38,7 @@ def connect(replica: ReplicaState, conversation: Conversation, request: ConnectR
         conversation.end("too many connections at once (connection_throttle_tokens)")
         return
     if replica.role.is_read_only and not request.read_only:
-        conversation.end("the client wants to write, and this server is in read-only mode")
+        conversation.end("this server is in read-only mode, which the client does not accept")
         return
     if request.last_zxid_seen > max(replica.tree.zxid, replica.epoch_zxid):
         conversation.end(
@@ -57,7 +57,7 @@ def connect(replica: ReplicaState, conversation: Conversation, request: ConnectR
     if previous is not None and _password(replica, request.session_id) in (None, request.password):
         previous.end(None)
     if request.session_id in replica.local and replica.role.is_serving:
-        _reclaim_local(replica, conversation, request, timeout_ms)
+        _resume_local(replica, conversation, request, timeout_ms)
     else:
         replica.role.reclaim_session(conversation, request, timeout_ms)
 
@@ -128,7 +128,7 @@ def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: i
     admit(replica, conversation, session_id, timeout_ms, password)
 
 
-def _reclaim_local(replica: ReplicaState, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+def _resume_local(replica: ReplicaState, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
     """Resume a local session if the password is correct, and refuse the client otherwise."""
     password = replica.local.password(request.session_id)
     if password is None or request.password != password:

@@ -24,7 +24,7 @@ def refuse(
 ) -> bool:
     """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
     try:
-        code = _fault(replica, conversation, opcode, Reader(data, start, stop))
+        code = _error_code(replica, conversation, opcode, Reader(data, start, stop))
     except (RequestError, TruncatedRecordError):
         return False
     if code:
@@ -36,24 +36,24 @@ def refuse(
     return code != 0
 
 
-def _fault(replica: ReplicaState, conversation: Conversation, opcode: int, body: Reader) -> int:
+def _error_code(replica: ReplicaState, conversation: Conversation, opcode: int, body: Reader) -> int:
     """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
-    brought = None
+    requested_acl = None
     if opcode in (Opcode.CREATE, Opcode.CREATE2):
         create = CreateRequest.decode(body)
-        path, permission, brought = paths.requested_parent(create.path or b""), acls.CREATE, create.acl or ()
+        path, permission, requested_acl = paths.requested_parent(create.path or b""), acls.CREATE, create.acl or ()
     elif opcode == Opcode.SET_ACL:
         set_acl = SetAclRequest.decode(body)
-        path, permission, brought = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
+        path, permission, requested_acl = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
     elif opcode == Opcode.DELETE:
         path, permission = paths.requested_parent(DeleteRequest.decode(body).path or b""), acls.DELETE
     elif opcode == Opcode.SET_DATA:
         path, permission = SetDataRequest.decode(body).path or b"", acls.WRITE
     else:
         return 0
-    if brought is not None:
+    if requested_acl is not None:
         try:
-            acls.fix_up(brought, conversation.identities, schemes=replica.settings.acl_schemes)
+            acls.fix_up(requested_acl, conversation.identities, schemes=replica.settings.acl_schemes)
         except InvalidAclError as error:
             return error.code
     tree = replica.tree

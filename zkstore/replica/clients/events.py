@@ -18,7 +18,8 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConversationState
 from zkstore.wire.responses import event_frame
 
-_SPENT: Final = {
+# The one-shot watches that each type of event consumes.
+_CONSUMED_WATCHES: Final = {
     EventType.NODE_CREATED: (WatchKind.DATA,),
     EventType.NODE_DELETED: (WatchKind.DATA, WatchKind.CHILDREN),
     EventType.NODE_DATA_CHANGED: (WatchKind.DATA,),
@@ -34,10 +35,10 @@ def hears(replica: ReplicaState, conversation: Conversation, acl: tuple[Acl, ...
 
 def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tuple[Acl, ...]) -> None:
     """Keep an event for the watchers that may not receive it. Call this before the event consumes their watches."""
-    for kind in _SPENT[event_type]:
+    for kind in _CONSUMED_WATCHES[event_type]:
         for watcher in replica.watches.one_shot_watchers(path, kind):
             if not hears(replica, watcher, acl):
-                _keep(watcher, (kind, path), event_type, acl)
+                _withhold_one(watcher, (kind, path), event_type, acl)
 
 
 def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: EventType, path: bytes) -> None:
@@ -50,18 +51,18 @@ def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: E
     if hears(replica, conversation, acl):
         conversation.tell(event_frame(event_type, path, _NO_ZXID))
     else:
-        (kind,) = _SPENT[event_type]
-        _keep(conversation, (kind, path), event_type, acl)
+        (kind,) = _CONSUMED_WATCHES[event_type]
+        _withhold_one(conversation, (kind, path), event_type, acl)
 
 
-def _keep(
+def _withhold_one(
     conversation: Conversation, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
 ) -> None:
     if conversation.state is ConversationState.ENDED:
         return  # It has just been closed to free memory for another connection.
     forget(conversation, key)
     conversation.withheld[key] = event_type, acl
-    conversation.withheld_bytes += (size := _weight_bytes(key[1], acl))
+    conversation.withheld_bytes += (size := _memory_bytes(key[1], acl))
     conversation.took(size)
 
 
@@ -69,10 +70,10 @@ def forget(conversation: Conversation, key: tuple[WatchKind, bytes]) -> None:
     """Drop a withheld event, if there is one."""
     kept = conversation.withheld.pop(key, None)
     if kept is not None:
-        conversation.withheld_bytes -= _weight_bytes(key[1], kept[1])
+        conversation.withheld_bytes -= _memory_bytes(key[1], kept[1])
 
 
-def _weight_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
+def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
     """Estimate a withheld event's memory. The ACL is included, because the event may outlive the znode's copy."""
     return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 

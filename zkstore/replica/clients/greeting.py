@@ -18,7 +18,7 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest
 
 _HEADER: Final = Struct(">ii")
-_TLS_HELLO: Final = 0x1603
+_TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
 
 LOGINS: Final = (int(Opcode.AUTH), int(Opcode.SASL))
 LOGIN_AT: Final = 11
@@ -32,7 +32,7 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         return
     word = data[:4]
     if word in replica.words:
-        _count(replica, conversation)
+        _count_packet(replica, conversation)
         answer = replica.words[word](conversation, data[4:])
         if answer is None:
             conversation.inbox = data  # stmk takes an argument, which has not arrived yet.
@@ -41,14 +41,14 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         conversation.end(None)
         return
     (length,) = INT32.unpack(word)
-    if not 0 <= length <= _longest(replica):
-        raise ProtocolError(frame_length_complaint(length, _longest(replica)))
+    if not 0 <= length <= _frame_limit(replica):
+        raise ProtocolError(frame_length_complaint(length, _frame_limit(replica)))
     if len(data) < 4 + length:
         conversation.inbox = data
         return
     request = ConnectRequest.decode(Reader(data, 4, 4 + length))
     conversation.inbox = data[4 + length :]
-    _count(replica, conversation)
+    _count_packet(replica, conversation)
     conversation.wants_read_only_byte = request.read_only is not None
     newcomers.connect(replica, conversation, request)
 
@@ -62,13 +62,13 @@ def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         return
     while len(data) >= INT32.size:
         (length,) = unpack_int32(data)
-        if not 8 <= length <= _longest(replica):
-            raise ProtocolError(frame_length_complaint(length, _longest(replica)))
+        if not 8 <= length <= _frame_limit(replica):
+            raise ProtocolError(frame_length_complaint(length, _frame_limit(replica)))
         stop = 4 + length
         if len(data) < stop:
             break
         xid, opcode = _HEADER.unpack_from(data, 4)
-        _count(replica, conversation)
+        _count_packet(replica, conversation)
         conversation.last_opcode = opcode
         if opcode not in (Opcode.AUTH, Opcode.SASL):
             conversation.answer(xid, 0, AuthRequiredError.code, b"")
@@ -102,12 +102,12 @@ def are_logins(data: bytes) -> bool:
     return at >= len(data)
 
 
-def _longest(replica: ReplicaState) -> int:
+def _frame_limit(replica: ReplicaState) -> int:
     """Return the frame limit before login. Such a client needs no long frames, whatever jute.maxbuffer allows."""
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 
-def _count(replica: ReplicaState, conversation: Conversation) -> None:
+def _count_packet(replica: ReplicaState, conversation: Conversation) -> None:
     conversation.received += 1
     replica.figures.received += 1
     replica.figures.greetings += 1

@@ -51,12 +51,12 @@ class Recall:
 
 def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes) -> None:
     """Queue a history request, and pause the connection until it is replied to."""
-    recall = Recall(replica, conversation, xid, body)
-    conversation.waiting.append(recall)
+    request = Recall(replica, conversation, xid, body)
+    conversation.waiting.append(request)
     conversation.deferred_bytes += len(body)
     conversation.paused = True
     if len(conversation.waiting) == 1:
-        recall.begin()
+        request.begin()
 
 
 def is_under_way(conversation: Conversation) -> bool:

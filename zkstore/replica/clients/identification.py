@@ -30,22 +30,22 @@ def prove(settings: ReplicaSettings, scheme: str, credential: bytes | None, peer
     """Return the identities that a digest or ip credential gives a caller at `peer`. Raises AuthFailedError."""
     if scheme == "digest" and "digest" not in settings.acl_schemes:
         raise AuthFailedError
-    return _bounded(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
+    return _check_limits(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
 
 
 def prove_sasl_user(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
     """Return the identities of a SASL user that sends a plain password, as over HTTP. Raises AuthFailedError."""
     if settings.sasl is None:
         raise AuthFailedError
-    return _bounded(settings.sasl.identities_of(user, password))
+    return _check_limits(settings.sasl.identities_of(user, password))
 
 
 def prove_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
     """Return the identities of a trusted certificate (DER). Raises ProtocolError or IdentityLimitError."""
-    return _bounded(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
+    return _check_limits(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
 
 
-def _bounded(identities: Sequence[Identity]) -> Sequence[Identity]:
+def _check_limits(identities: Sequence[Identity]) -> Sequence[Identity]:
     """Raise IdentityLimitError if the identities exceed what the leader accepts with a forwarded write."""
     longest = max((len(identity.id) for identity in identities), default=0)
     if longest > limits.PEER_TEXT_BYTES_MAX:
@@ -67,7 +67,7 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
         return
     settings = replica.settings
     if packet.scheme == "ensemble" and "ensemble" in settings.acl_schemes:
-        _compare_ensemble(replica, conversation, xid, packet.credential or b"")
+        _check_ensemble_name(replica, conversation, xid, packet.credential or b"")
         return
     try:
         proved = prove(settings, packet.scheme or "", packet.credential, conversation.identities[0])
@@ -81,7 +81,7 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
     events.release(replica, conversation)  # This follows the reply, which some clients expect as the very next frame.
 
 
-def _compare_ensemble(replica: ReplicaState, conversation: Conversation, xid: int, name: bytes) -> None:
+def _check_ensemble_name(replica: ReplicaState, conversation: Conversation, xid: int, name: bytes) -> None:
     """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
     names = replica.settings.ensemble_names
     is_compared = bool(name and names)
@@ -89,7 +89,7 @@ def _compare_ensemble(replica: ReplicaState, conversation: Conversation, xid: in
     replica.figures.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
     if is_wrong:
         # Close without a reply, which would stop the client from trying other servers.
-        conversation.end(f"the client looks for an ensemble named {quoted(name)}")
+        conversation.end(f"the client expects an ensemble named {quoted(name)}")
         return
     conversation.answer(xid, 0, 0, b"")
 
@@ -102,30 +102,30 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
     settings = replica.settings.sasl
     if settings is None:  # The connection continues without a SASL identity.
         if conversation.sasl is not None:  # kazoo would respond to each null token with another request, forever.
-            raise ProtocolError("the client went on with a declined sasl log-in: this server has no SASL users")
+            raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
         conversation.sasl = Exchange({}, replica.make_nonce())
         conversation.answer(xid, 0, 0, SaslPacket(None).encode())
         return
     try:
         if conversation.sasl is None:
             conversation.sasl = settings.begin(token, replica.make_nonce())
-        log_in = conversation.sasl
-        answer = log_in.step(token)
-        if log_in.user is not None:
-            identify(replica, conversation, acls.sasl_identities(log_in.user, settings.super_users))
+        login = conversation.sasl
+        answer = login.step(token)
+        if login.user is not None:
+            identify(replica, conversation, acls.sasl_identities(login.user, settings.super_users))
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.sasl = None
-        is_demanded = "sasl" in replica.settings.demanded_schemes
-        if settings.admits_failed and not is_demanded:
+        is_required = "sasl" in replica.settings.demanded_schemes
+        if settings.admits_failed and not is_required:
             conversation.answer(xid, 0, 0, SaslPacket(None).encode())
             return
-        code = AuthRequiredError.code if is_demanded else error.code
+        code = AuthRequiredError.code if is_required else error.code
         conversation.answer(xid, 0, code, SaslPacket(None).encode())
         conversation.end(f"authentication by sasl {_outcome(error)}")
         return
     conversation.answer(xid, 0, 0, SaslPacket(answer).encode())
-    if log_in.user is not None:
+    if login.user is not None:
         events.release(replica, conversation)
 
 
@@ -139,7 +139,7 @@ def recognise(replica: ReplicaState, conversation: Conversation, certificate: by
 
 def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable[Identity]) -> None:
     """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
-    conversation.identities = tuple(_bounded(list(dict.fromkeys([*conversation.identities, *proved]))))
+    conversation.identities = tuple(_check_limits(list(dict.fromkeys([*conversation.identities, *proved]))))
     conversation.identities_bytes = identities_bytes(conversation.identities)
     replica.role.identified(conversation)
     replica.mirrors.identified(conversation)

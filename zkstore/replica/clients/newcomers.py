@@ -38,10 +38,10 @@ def part(replica: ReplicaState, is_parting: bool) -> None:
         replica.held = replica.held or {}
         replica.newcomers_until_ms = replica.now_ms + replica.settings.tick_ms
     else:
-        _let_in(replica)
+        _release_held(replica)
 
 
-def _let_in(replica: ReplicaState) -> None:
+def _release_held(replica: ReplicaState) -> None:
     """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
     held, replica.held = replica.held or {}, None
     for conversation, request in held.items():
@@ -72,7 +72,7 @@ def go_on(replica: ReplicaState) -> None:
 def give_up(replica: ReplicaState) -> None:
     """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
     if replica.held and replica.role.is_serving and not are_held(replica):
-        _let_in(replica)
+        _release_held(replica)
         replica.held = {}
     if replica.newcomers and not replica.role.is_serving and not are_held(replica):
         for conversation in list(replica.newcomers):

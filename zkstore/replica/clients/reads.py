@@ -58,9 +58,9 @@ def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> b
         raise BadArgumentsError(path)
     record = replica.tree.records.get(path)
     if record is not None:
-        _demand_read(replica, conversation, path)
+        _check_read_acl(replica, conversation, path)
     if watch:
-        _demand_watch(conversation, path)
+        _reserve_watch(conversation, path)
         replica.watches.watch_data(path, conversation)
     if record is None:
         if path == PROBE:
@@ -73,9 +73,9 @@ def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) ->
     """Serve getData. The record already starts with the encoded response."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    record = _readable(replica, conversation, path)
+    record = _readable_record(replica, conversation, path)
     if watch:
-        _demand_watch(conversation, path)
+        _reserve_watch(conversation, path)
         replica.watches.watch_data(path, conversation)
     return record[: image_end(record)]
 
@@ -84,7 +84,7 @@ def get_children(replica: ReplicaState, conversation: Conversation, body: Reader
     """Serve getChildren. The names are in order of creation."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    _readable(replica, conversation, path)
+    _readable_record(replica, conversation, path)
     return _children(replica, conversation, path, watch=watch)
 
 
@@ -92,7 +92,7 @@ def get_children2(replica: ReplicaState, conversation: Conversation, body: Reade
     """Serve getChildren2, which returns the names and the Stat."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    record = _readable(replica, conversation, path)
+    record = _readable_record(replica, conversation, path)
     return _children(replica, conversation, path, watch=watch), stat_bytes_of(record)
 
 
@@ -108,7 +108,7 @@ def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> 
     if not replica.allows(acl, acls.ADMIN, conversation.identities):
         acl = acls.redact(acl)
     answer = jute.acl(acl) + stat_bytes_of(record)
-    _demand_bounded(replica, path, len(answer))
+    _check_reply_size(replica, path, len(answer))
     return answer
 
 
@@ -122,7 +122,7 @@ def sync(replica: ReplicaState, conversation: Conversation, body: Reader) -> byt
 def get_all_children_number(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
     path = _path(PathRequest.decode(body).path)
-    _readable(replica, conversation, path)
+    _readable_record(replica, conversation, path)
     children, special = replica.tree.children, replica.tree.special
     may_read = cache(partial(replica.allows, permission=acls.READ, identities=conversation.identities))
 
@@ -144,7 +144,7 @@ def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Read
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(conversation.session_id, ())
     found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
-    return listings.encode(found, 0, partial(_demand_answer, replica, conversation, prefix))
+    return listings.encode(found, 0, partial(_reserve_reply, replica, conversation, prefix))
 
 
 def who_am_i(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
@@ -160,16 +160,16 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
     for opcode, request in MultiRequest.decode(body, Opcode.MULTI_READ).ops:
         try:
             path = _path(request.path)
-            record = _readable(replica, conversation, path)
+            record = _readable_record(replica, conversation, path)
         except RequestError as error:
             results.write(encode_error(error.code))
             continue
         answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, conversation, path)
         size += len(answer)
-        _demand_bounded(replica, path, size)  # One small request can name a large znode a thousand times.
+        _check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
             granted = size + size // 8  # The buffer over-allocates as it grows.
-            _demand_memory(conversation, granted, is_lasting=False)
+            _reserve_memory(conversation, granted, is_lasting=False)
         results.write(encode_result(opcode, b""))
         results.write(answer)
     results.write(TERMINATOR)
@@ -182,7 +182,7 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
 def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
-    _demand_watches(conversation, request[1:])
+    _reserve_watches(conversation, request[1:])
     _set_watches(replica, conversation, request)
     return b""
 
@@ -191,7 +191,7 @@ def set_watches2(replica: ReplicaState, conversation: Conversation, body: Reader
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    _demand_watches(conversation, (*request[1:], request.persistent, request.persistent_recursive))
+    _reserve_watches(conversation, (*request[1:], request.persistent, request.persistent_recursive))
     for path in request.persistent:
         replica.watches.add_persistent(path, conversation, recursive=False)
     for path in request.persistent_recursive:
@@ -236,7 +236,7 @@ def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -
     path = _path(request.path)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
         raise MarshallingError(path)
-    _demand_memory(conversation, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
+    _reserve_memory(conversation, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
     replica.watches.add_persistent(path, conversation, recursive=request.mode == AddWatchMode.PERSISTENT_RECURSIVE)
     return pack_int32(0)
 
@@ -244,7 +244,7 @@ def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -
 def check_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """Serve checkWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
-    path = _watched(request.path)
+    path = _watch_path(request.path)
     is_watched = replica.watches.has(path, conversation, request.type)
     if not is_watched and not events.withheld_watches(conversation, path, request.type):
         raise NoWatcherError(path)
@@ -254,7 +254,7 @@ def check_watches(replica: ReplicaState, conversation: Conversation, body: Reade
 def remove_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
     """Serve removeWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
-    path = _watched(request.path)
+    path = _watch_path(request.path)
     was_watched = replica.watches.remove(path, conversation, request.type)
     withheld = events.withheld_watches(conversation, path, request.type)
     for key in withheld:
@@ -274,20 +274,20 @@ def _path(path: bytes | None) -> bytes:
     return path or paths.ROOT
 
 
-def _watched(path: bytes | None) -> bytes:
+def _watch_path(path: bytes | None) -> bytes:
     """Like `_path`, but map a null path to one that has no watches, so that it gives NoWatcherError."""
     return b"" if path is None else _path(path)
 
 
-def _readable(replica: ReplicaState, conversation: Conversation, path: bytes) -> bytes:
+def _readable_record(replica: ReplicaState, conversation: Conversation, path: bytes) -> bytes:
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
-    _demand_read(replica, conversation, path)
+    _check_read_acl(replica, conversation, path)
     return record
 
 
-def _demand_read(replica: ReplicaState, conversation: Conversation, path: bytes) -> None:
+def _check_read_acl(replica: ReplicaState, conversation: Conversation, path: bytes) -> None:
     extras = replica.tree.special.get(path)
     if extras is not None and not replica.allows(extras.acl, acls.READ, conversation.identities):
         raise NoAuthError(path)
@@ -296,42 +296,42 @@ def _demand_read(replica: ReplicaState, conversation: Conversation, path: bytes)
 def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, *, watch: bool = False) -> bytes:
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
-        _demand_watch(conversation, parent)
-    answer = replica.listings.of(parent, partial(_demand_answer, replica, conversation, parent))
-    _demand_bounded(replica, parent, len(answer))
+        _reserve_watch(conversation, parent)
+    answer = replica.listings.of(parent, partial(_reserve_reply, replica, conversation, parent))
+    _check_reply_size(replica, parent, len(answer))
     if watch:
         replica.watches.watch_children(parent, conversation)
     return answer
 
 
-def _demand_watch(conversation: Conversation, path: bytes) -> None:
+def _reserve_watch(conversation: Conversation, path: bytes) -> None:
     if not conversation.may_take(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
 
 
-def _demand_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]) -> None:
+def _reserve_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]) -> None:
     """Reserve memory for restored watches, or close the connection.
 
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
     size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
     if not conversation.may_take(size):
-        conversation.end("the server has no memory for the watches that the client sets again")
+        conversation.end("the server has no memory to restore the client's watches")
         raise SystemFailureError
 
 
-def _demand_answer(replica: ReplicaState, conversation: Conversation, path: bytes, size: int) -> None:
+def _reserve_reply(replica: ReplicaState, conversation: Conversation, path: bytes, size: int) -> None:
     """Check the size limit, and reserve memory, before a long reply is built."""
-    _demand_bounded(replica, path, size)
-    _demand_memory(conversation, size, is_lasting=False)
+    _check_reply_size(replica, path, size)
+    _reserve_memory(conversation, size, is_lasting=False)
 
 
-def _demand_memory(conversation: Conversation, size: int, *, is_lasting: bool) -> None:
+def _reserve_memory(conversation: Conversation, size: int, *, is_lasting: bool) -> None:
     if not conversation.may_take(size, is_lasting=is_lasting):
         raise SystemFailureError
 
 
-def _demand_bounded(replica: ReplicaState, path: bytes, size: int) -> None:
+def _check_reply_size(replica: ReplicaState, path: bytes, size: int) -> None:
     """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
     size_max = max(replica.frame_bytes_max, limits.SERVED_BYTES_MAX)
     if size > size_max:

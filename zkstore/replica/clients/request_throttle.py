@@ -28,7 +28,7 @@ from zkstore.wire.opcodes import Opcode
 T = TypeVar("T")
 
 _HEAD: Final = Struct(">iii")  # length, xid, opcode
-_NEVER_TOO_LATE: Final = (Opcode.CLOSE_SESSION, *LOGINS)
+_NEVER_REFUSED: Final = (Opcode.CLOSE_SESSION, *LOGINS)
 
 
 class Turns(Generic[T]):
@@ -53,8 +53,8 @@ class Turns(Generic[T]):
         """Pop the oldest entry and return it with its wait in ms, or return None if none may proceed yet."""
         if not self._waiting or under_way >= self.limits.under_way_max:
             return None
-        who, came_ms = self._waiting.popleft()
-        return who, now_ms - came_ms
+        who, arrived_ms = self._waiting.popleft()
+        return who, now_ms - arrived_ms
 
 
 class RequestThrottle:
@@ -104,10 +104,10 @@ class RequestThrottle:
         while turn := self.turns.next(replica.role.outstanding_count, replica.now_ms):
             conversation, waited_ms = turn
             if conversation.held:  # This is empty if the connection has ended in the meantime.
-                self._let_in(conversation, waited_ms)
+                self._admit(conversation, waited_ms)
                 replica.ready[conversation] = None  # The network layer then checks whether to resume reading.
 
-    def _let_in(self, conversation: Conversation, waited_ms: int) -> None:
+    def _admit(self, conversation: Conversation, waited_ms: int) -> None:
         """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
         replica, request_limits = self._replica, self.turns.limits
         replica.figures.held_ms.add(waited_ms)
@@ -125,7 +125,7 @@ class RequestThrottle:
         if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > conversation.timeout_ms:
             replica.figures.requests_dropped += 1
             conversation.end(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
-        elif opcode not in _NEVER_TOO_LATE and 0 < request_limits.wait_ms_max < waited_ms:
+        elif opcode not in _NEVER_REFUSED and 0 < request_limits.wait_ms_max < waited_ms:
             replica.figures.requests_throttled += 1
             self._refuse(conversation, xid)
         else:

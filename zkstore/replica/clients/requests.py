@@ -35,27 +35,27 @@ _HEADER: Final = Struct(">ii")
 _make_deferred: Final = partial(tuple.__new__, Deferred)
 
 SOFT_UNSENT_BYTES: Final = 1 << 20  # Stop reading a connection's requests while it has more unsent output than this.
-_HELD_BYTES_MAX: Final = 1 << 20
-_SMALL_WRITE_BYTES: Final = 1 << 10
+_THROTTLED_BYTES_MAX: Final = 1 << 20  # Stop reading a connection while it has more throttled requests than this.
+_SMALL_WRITE_BYTES: Final = 1 << 10  # A client may have one write of this size in flight even under overload.
 # Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
 # many reads of such values take little memory.
-MUCH_WRITTEN_BYTES: Final = 1 << 20
+HEAVY_WRITES_BYTES: Final = 1 << 20
 # Check for backpressure once per this many queued requests. A check costs a tenth of a write, and a few extra requests
 # do no harm.
-LOOK_EVERY: Final = 16
+BACKPRESSURE_INTERVAL: Final = 16
 # Check for backpressure after every request larger than this, unless it is the only one queued: pings must still be
 # read behind a single large request.
 LARGE_BYTES: Final = 1 << 13
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
-_GREETING: Final = ConversationState.GREETING
-_JOINING: Final = ConversationState.JOINING
-_PROVING: Final = ConversationState.PROVING
+_HANDSHAKE: Final = ConversationState.GREETING
+_CONNECTING: Final = ConversationState.JOINING
+_AUTHENTICATING: Final = ConversationState.PROVING
 _SERVING: Final = ConversationState.SERVING
 _ENDED: Final = ConversationState.ENDED
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _SET_DATA: Final = int(Opcode.SET_DATA)
-_QUICK_WRITES: Final = frozenset(map(int, (Opcode.SET_DATA, *PLAIN_CREATES)))
+_FAST_PATH_WRITES: Final = frozenset(map(int, (Opcode.SET_DATA, *PLAIN_CREATES)))
 _PING: Final = int(Opcode.PING)
 _UNKNOWN: Final = int(Opcode.ERROR)
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
@@ -79,8 +79,8 @@ def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
         or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
         or bool(waiting and (type(waiting[-1]) is Recall or replica.role.is_overloaded))
-        or (conversation.state is _JOINING and len(conversation.inbox) > limits.RECEIVE_BYTES)
-        or conversation.held_bytes > _HELD_BYTES_MAX
+        or (conversation.state is _CONNECTING and len(conversation.inbox) > limits.RECEIVE_BYTES)
+        or conversation.held_bytes > _THROTTLED_BYTES_MAX
         or len(conversation.held) >= limits.WAITING_REQUESTS_MAX
     )
 
@@ -101,11 +101,11 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
     try:
         while conversation.state is not _SERVING:
             before = conversation.state
-            if before is _GREETING:
+            if before is _HANDSHAKE:
                 greeting.greet(replica, conversation, data)
-            elif before is _PROVING:
+            elif before is _AUTHENTICATING:
                 greeting.prove(replica, conversation, data)
-            elif before is _JOINING:
+            elif before is _CONNECTING:
                 conversation.inbox = data
             if conversation.state is before:
                 conversation.took()
@@ -141,7 +141,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
     last_head = end - 16
     xid = opcode = -1
     count = sets = 0
-    complaint = None
+    frame_error = None
     conversation.paused = False
     while offset < end:
         if offset <= last_head:
@@ -152,7 +152,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             (length,), path_length = unpack_int32(data, offset), -1
         if not 8 <= length <= frame_max:
             replica.figures.large_requests += length > frame_max
-            complaint = frame_length_complaint(length, frame_max)
+            frame_error = frame_length_complaint(length, frame_max)
             break
         stop = offset + 4 + length
         if stop > end:
@@ -183,7 +183,9 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
                     conversation.paused = True
                     break
                 continue
-        if replica.outstanding_bytes > replica.outstanding_bytes_max and _stalls(replica, conversation, opcode, length):
+        if replica.outstanding_bytes > replica.outstanding_bytes_max and _stall_if_overloaded(
+            replica, conversation, opcode, length
+        ):
             count -= 1
             break
         start, offset = offset + 12, stop
@@ -193,33 +195,38 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             and early_refusal.refuse(replica, conversation, xid, opcode, data, start, stop)
         ):
             continue
-        if opcode in _QUICK_WRITES:
+        if opcode in _FAST_PATH_WRITES:
             if opcode == _SET_DATA:
                 sets += 1
                 waiting.append(role.propose_set(conversation, xid, data, start, stop, path_length))
             else:
                 replica.figures.operations[opcode] += 1
                 waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
-            if count > 1 and len(waiting) % LOOK_EVERY and length <= LARGE_BYTES and conversation.state is _SERVING:
+            if (
+                count > 1
+                and len(waiting) % BACKPRESSURE_INTERVAL
+                and length <= LARGE_BYTES
+                and conversation.state is _SERVING
+            ):
                 continue  # A write adds no reply and no queued read, so the previous request's check still holds.
         elif opcode == _GET_DATA and waiting:  # Like a getData that is served at once, this is not counted by opcode.
             record = records.get(data[start + 4 : stop - 1])
             size = 0 if record is None else len(record)
-            if replica.outstanding_bytes > MUCH_WRITTEN_BYTES:
+            if replica.outstanding_bytes > HEAVY_WRITES_BYTES:
                 size = max(size, written_bytes(replica))
             size += length if length > LARGE_BYTES else 0
             conversation.deferred_bytes += size
             waiting.append(_make_deferred((xid, opcode, data[start:stop], conversation.identities, size)))
         else:
-            _carry_out(replica, conversation, xid, opcode, data, start, stop)
+            _execute(replica, conversation, xid, opcode, data, start, stop)
             if conversation.paused:
                 break
         if conversation.state is not _SERVING:
             break
         if conversation.out_bytes > SOFT_UNSENT_BYTES or (
-            (in_line := len(waiting)) > 1
+            (queued := len(waiting)) > 1
             and (
-                not in_line % LOOK_EVERY
+                not queued % BACKPRESSURE_INTERVAL
                 or length > LARGE_BYTES
                 or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
             )
@@ -241,11 +248,11 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if not waiting:
             conversation.last_zxid, conversation.last_response_ms = zxid, replica.now_ms
             conversation.last_latency_ms = 0
-    if complaint is not None:
-        raise ProtocolError(complaint)
+    if frame_error is not None:
+        raise ProtocolError(frame_error)
 
 
-def _stalls(replica: ReplicaState, conversation: Conversation, opcode: int, length: int) -> bool:
+def _stall_if_overloaded(replica: ReplicaState, conversation: Conversation, opcode: int, length: int) -> bool:
     """Decide whether a request has to wait because too many bytes of writes are outstanding, and pause it if so.
 
     Only writes wait, and each client may still have one small write. A request throttle uses its own queue instead.
@@ -259,7 +266,7 @@ def _stalls(replica: ReplicaState, conversation: Conversation, opcode: int, leng
     return True
 
 
-def _carry_out(
+def _execute(
     replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> None:
     """Execute one request by the general path. Its body is data[start:stop]."""

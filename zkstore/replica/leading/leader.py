@@ -69,7 +69,7 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.outstanding import GONE, NEWBORN
+from zkstore.replica.outstanding import GONE, NEW_ZNODE
 from zkstore.replica.proposal import OPERATION_BYTES, Asker, Proposal, Remote
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
@@ -112,7 +112,8 @@ _VERSION_MAX: Final = 0x7FFFFFFF
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
 _SET_DATA_OPCODE: Final = int(Opcode.SET_DATA)
 _CREATE_SESSION_OPCODE: Final = int(Opcode.CREATE_SESSION)
-_GROWING: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest | SetAclRequest]]] = {
+# The request types that can grow the tree, by opcode.
+_GROWING_REQUESTS: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest | SetAclRequest]]] = {
     Opcode.CREATE: CreateRequest,
     Opcode.CREATE2: CreateRequest,
     Opcode.CREATE_CONTAINER: CreateRequest,
@@ -120,38 +121,39 @@ _GROWING: Final[dict[int, type[CreateRequest | CreateTtlRequest | SetDataRequest
     Opcode.SET_DATA: SetDataRequest,
     Opcode.SET_ACL: SetAclRequest,
 }
-_SWAMPED_TIMES: Final = 4
-_SHORT_ACL_BYTES: Final = 512
+# At this multiple of the outstanding limit, writes whose ACLs expand greatly are refused.
+_OVERLOAD_FACTOR: Final = 4
+_SHORT_ACL_BYTES: Final = 512  # An ACL may always expand by this much.
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 
 Claims: TypeAlias = "dict[int, tuple[Claim, ...]]"
 _NO_CLAIMS: Final[Claims] = {}
-_MEMBERS_AGAIN_MS: Final = 5_000
+_RECONFIG_RETRY_MS: Final = 5_000
 """The pause before an automatic reconfig after the disk was full. Without it, every tick would retry and log it."""
 
 _COUNTER_MAX: Final = 0xFFFFFFF0
 """The last zxid counter of an epoch. It is below the real maximum, so that no `+ 1` carries into the next epoch."""
 
 
-class _Return:
+class _PendingRevalidation:
     """A request to resume a session that this leader does not consider alive.
 
     The client may be refused only once that is certain. The createSession txn may be committed but not yet applied
     here, or a newer leader may exist. So the request waits like a sync, and is then checked again.
     """
 
-    __slots__ = ("_look", "_tell", "is_answered", "is_confirmed", "zxid")
+    __slots__ = ("_lookup", "_on_done", "is_answered", "is_confirmed", "zxid")
 
     def __init__(self, look: Callable[[], int], tell: Callable[[int], None]) -> None:
         self.zxid = 0
         self.is_confirmed = self.is_answered = False
-        self._look = look
-        self._tell = tell
+        self._lookup = look
+        self._on_done = tell
 
     def answer(self) -> None:
         """Look up the session again, now that the tree is up to date, and report the result."""
         self.is_answered = True
-        self._tell(self._look())
+        self._on_done(self._lookup())
 
 
 class Leading:
@@ -170,9 +172,27 @@ class Leading:
     """
 
     __slots__ = (
-        "_base_zxid", "_downgrade", "_ensemble", "_has_remote", "_members_again_ms", "_memory_limit", "_open",
-        "_outstanding", "_reaper", "_sealed_zxid", "_unconfirmed", "_zxid_max", "brings", "claims", "opening",
-        "origins", "owners", "prepare", "proposed_zxid", "reconfiguration", "replica",
+        "_base_zxid",
+        "_downgrade",
+        "_ensemble",
+        "_has_remote",
+        "_memory_limit",
+        "_open",
+        "_outstanding",
+        "_reaper",
+        "_reconfig_retry_ms",
+        "_sealed_zxid",
+        "_unconfirmed",
+        "_zxid_max",
+        "brings",
+        "claims",
+        "opening",
+        "origins",
+        "owners",
+        "prepare",
+        "proposed_zxid",
+        "reconfiguration",
+        "replica",
     )  # fmt: skip
 
     is_serving = True
@@ -210,7 +230,7 @@ class Leading:
         self._sealed_zxid = self._base_zxid
         self._zxid_max = zxids.make(epoch, _COUNTER_MAX) if epoch else (1 << 63) - 1
         self._has_remote = False
-        self._members_again_ms = 0
+        self._reconfig_retry_ms = 0
         self._unconfirmed: deque[tuple[int, Waiting | tuple[int, Synced]]] = deque()
         self._reaper = Reaper(replica, self._reap)
         self._memory_limit = MemoryLimit(replica, ensemble)
@@ -243,22 +263,26 @@ class Leading:
 
     # --- requests to proposals --------------------------------------------------------------------
 
-    def propose_request(self, asker: Asker, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, requester: Asker, xid: int, opcode: int, body: Reader) -> Proposal:
         """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
         A local session is upgraded first if the request needs that.
         """
         if opcode == Opcode.CLOSE_SESSION:
-            self.opening.discard(asker.session_id)
-            self._shed_ephemerals(asker.session_id)
-        elif asker.is_local and isinstance(asker, Conversation) and self.replica.settings.local_sessions_upgrading:
+            self.opening.discard(requester.session_id)
+            self._delete_excess_ephemerals(requester.session_id)
+        elif (
+            requester.is_local
+            and isinstance(requester, Conversation)
+            and self.replica.settings.local_sessions_upgrading
+        ):
             raw = body.fixed(body.remaining)
             body = Reader(raw)
             if local_sessions.needs_owner(opcode, raw):
-                self._upgrade_session(asker)
+                self._upgrade_session(requester)
         replica = self.replica
         zxid = self.proposed_zxid + 1
-        asking = Asking(asker.session_id, xid, replica.time_ms, zxid, asker.identities, asker.is_local)
+        context = Asking(requester.session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local)
         size = body.remaining
         operations: tuple[int, ...] = ()
         failure: tuple[int, bytes] | None = None
@@ -268,37 +292,39 @@ class Leading:
                 multi = MultiRequest.decode(body)
                 operations = tuple(operation.opcode for operation in multi.ops)
                 requests = [operation.request for operation in multi.ops]
-                txn = self._within_memory(asker, requests, size, partial(self.prepare.multi, asking, multi))
-            elif opcode in _GROWING:
-                request = _GROWING[opcode].decode(body)
-                txn = self._within_memory(
-                    asker, (request,), size, partial(self.prepare.change, asking, opcode, request)
+                txn = self._prepare_within_memory(
+                    requester, requests, size, partial(self.prepare.multi, context, multi)
+                )
+            elif opcode in _GROWING_REQUESTS:
+                request = _GROWING_REQUESTS[opcode].decode(body)
+                txn = self._prepare_within_memory(
+                    requester, (request,), size, partial(self.prepare.change, context, opcode, request)
                 )
             else:
-                txn = self._prepare_other(asking, opcode, body)
+                txn = self._prepare_other(context, opcode, body)
         except MultiFailedError as failed:
-            txn = _error_txn(asking, failed.cause.code)
+            txn = _error_txn(context, failed.cause.code)
             failure = (0, _failed_multi(len(operations), failed))
-            self._count(failed.cause)
+            self._count_quota_refusal(failed.cause)
         except RequestError as error:
-            txn = _error_txn(asking, error.code)
+            txn = _error_txn(context, error.code)
             failure = (error.code, b"")
-            self._count(error)
+            self._count_quota_refusal(error)
         except TruncatedRecordError:
-            txn = _error_txn(asking, MarshallingError.code)
+            txn = _error_txn(context, MarshallingError.code)
             failure = (MarshallingError.code, b"")
-        proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, operations, failure, size)
-        proposal.size += OPERATION_BYTES * len(operations) + _acl_weight_bytes(txn)
+        proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, operations, failure, size)
+        proposal.size += OPERATION_BYTES * len(operations) + _acl_memory_bytes(txn)
         if replica.audit is not None:
             proposal.request = body.data[body.end - size : body.end]
         self.propose(proposal)
         return proposal
 
-    def _count(self, refusal: RequestError) -> None:
+    def _count_quota_refusal(self, refusal: RequestError) -> None:
         if isinstance(refusal, QuotaExceededError) and refusal.path is not None:
             self.replica.figures.note_quota(refusal.path)
 
-    def propose_set(self, asker: Asker, xid: int, data: bytes, start: int, stop: int, path_length: int) -> Proposal:
+    def propose_set(self, requester: Asker, xid: int, data: bytes, start: int, stop: int, path_length: int) -> Proposal:
         """The fast path of `propose_request` for setData. See `Role.propose_set` for the arguments.
 
         It parses and validates the most common write inline: a valid request for an existing znode with the open ACL.
@@ -316,8 +342,8 @@ class Leading:
             and not (replica.refuses_growth or (tree.quotas and replica.settings.enforce_quota))
         ):
             path = data[path_at:path_end]
-            if (under_way := outstanding.sets.get(path)) is not None:
-                version = under_way[6]
+            if (last_set := outstanding.sets.get(path)) is not None:
+                version = last_set[6]
             elif path in tree.special or path in outstanding.prospects or path == CONFIG:
                 version = -1
             else:
@@ -326,17 +352,25 @@ class Leading:
             (expected,) = unpack_int32(data, value_end)
             if 0 <= version < _VERSION_MAX and (expected == -1 or expected == version):
                 self.proposed_zxid += 1
-                txn = (SET_DATA, asker.session_id, xid, replica.time_ms, path, data[value_at:value_end], version + 1)
+                txn = (
+                    SET_DATA,
+                    requester.session_id,
+                    xid,
+                    replica.time_ms,
+                    path,
+                    data[value_at:value_end],
+                    version + 1,
+                )
                 outstanding.sets[path] = txn
                 size = stop - start
-                proposal = Proposal(txn, asker, xid, _SET_DATA_OPCODE, replica.now_ms, (), None, size)
+                proposal = Proposal(txn, requester, xid, _SET_DATA_OPCODE, replica.now_ms, (), None, size)
                 self._open.append(proposal)
                 replica.outstanding_bytes += size
                 return proposal
-        return self.propose_request(asker, xid, _SET_DATA_OPCODE, Reader(data, start, stop))
+        return self.propose_request(requester, xid, _SET_DATA_OPCODE, Reader(data, start, stop))
 
     def propose_create(
-        self, asker: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
+        self, requester: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """The fast path of `propose_request` for create. See `Role.propose_create` for the arguments.
 
@@ -368,42 +402,44 @@ class Leading:
                     if outstanding.sets:
                         outstanding.sets.pop(parent_path, None)
                     prospects[parent_path] = (zxid, True, version, aversion, created, children + 1, 0, OPEN_ACL)
-                    prospects[path] = NEWBORN
-                    txn = (CREATE, asker.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
+                    prospects[path] = NEW_ZNODE
+                    txn = (CREATE, requester.session_id, xid, replica.time_ms, path, data[value_at:value_end], None, 0)
                     size = stop - start
-                    proposal = Proposal(txn, asker, xid, opcode, replica.now_ms, (), None, size)
+                    proposal = Proposal(txn, requester, xid, opcode, replica.now_ms, (), None, size)
                     if replica.audit is not None:
                         proposal.request = data[start:stop]
                     self._open.append(proposal)
                     replica.outstanding_bytes += size
                     return proposal
-        return self.propose_request(asker, xid, opcode, Reader(data, start, stop))
+        return self.propose_request(requester, xid, opcode, Reader(data, start, stop))
 
-    def _within_memory(self, asker: Asker, requests: Sequence[object], size: int, prepare: Callable[[], Txn]) -> Txn:
+    def _prepare_within_memory(
+        self, requester: Asker, requests: Sequence[object], size: int, prepare: Callable[[], Txn]
+    ) -> Txn:
         """Prepare a write of `size` bytes that may grow the tree. Raise SystemFailureError if memory is too low."""
         replica, reserve = self.replica, self._memory_limit.reserve
-        if replica.outstanding_bytes > _SWAMPED_TIMES * replica.outstanding_bytes_max:
+        if replica.outstanding_bytes > _OVERLOAD_FACTOR * replica.outstanding_bytes_max:
             # Backpressure normally starts long before this. But it goes by request size, and cannot see how far an
             # `auth` ACL expands.
-            expanded = sum(stored_acl_bytes(request, asker.identities) for request in requests)
+            expanded = sum(stored_acl_bytes(request, requester.identities) for request in requests)
             if expanded > 2 * size + _SHORT_ACL_BYTES:
                 raise SystemFailureError
         if reserve is None:
             return prepare()
-        costs = reserve.demand(asker, requests)
+        costs = reserve.demand(requester, requests)
         txn = prepare()
-        reserve.draw(asker, txn, costs)
+        reserve.draw(requester, txn, costs)
         return txn
 
-    def _prepare_other(self, asking: Asking, opcode: int, body: Reader) -> Txn:
+    def _prepare_other(self, context: Asking, opcode: int, body: Reader) -> Txn:
         prepare = self.prepare
         if opcode == Opcode.DELETE:
-            return prepare.delete(asking, DeleteRequest.decode(body))
+            return prepare.delete(context, DeleteRequest.decode(body))
         if opcode == Opcode.RECONFIG:
-            return self.reconfiguration.prepare(asking, ReconfigRequest.decode(body), prepare)
-        assert opcode == Opcode.CLOSE_SESSION, f"opcode {opcode} is no write"
-        self.replica.tracker.remove(asking.session_id)
-        return prepare.close_session(asking)
+            return self.reconfiguration.prepare(context, ReconfigRequest.decode(body), prepare)
+        assert opcode == Opcode.CLOSE_SESSION, f"opcode {opcode} is not a write"
+        self.replica.tracker.remove(context.session_id)
+        return prepare.close_session(context)
 
     def propose(self, proposal: Proposal) -> None:
         """Queue a proposal that was prepared for the next zxid."""
@@ -415,18 +451,18 @@ class Leading:
             # The fast paths' plain tuples never get here.
             self._memory_limit.reserve.give_back(cast("Txn", proposal.txn))
 
-    def _fail(self, asker: Asker, xid: int, opcode: int, code: int, size: int) -> None:
+    def _propose_error(self, requester: Asker, xid: int, opcode: int, code: int, size: int) -> None:
         """Propose an error txn for a request, without parsing it."""
         replica = self.replica
-        txn = ErrorTxn(ERROR, asker.session_id, xid, replica.time_ms, code)
-        self.propose(Proposal(txn, asker, xid, opcode, replica.now_ms, (), (code, b""), size))
+        txn = ErrorTxn(ERROR, requester.session_id, xid, replica.time_ms, code)
+        self.propose(Proposal(txn, requester, xid, opcode, replica.now_ms, (), (code, b""), size))
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
         session_id = connecting.new_id(self.replica)  # No session has this id. It lets the log attribute the write.
-        asker = Remote(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
-        self.origins.tell(self.proposed_zxid + 1, session_id, asker.identities, 0)
-        self.propose_request(asker, 0, opcode, Reader(body)).conversation = None
+        requester = Remote(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
+        self.origins.tell(self.proposed_zxid + 1, session_id, requester.identities, 0)
+        self.propose_request(requester, 0, opcode, Reader(body)).conversation = None
 
     # --- proposals to segments --------------------------------------------------------------------
 
@@ -481,7 +517,7 @@ class Leading:
         self._sealed_zxid = sealed.last_zxid
         replica.figures.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
         if self.origins.is_due_again(len(sealed.data)):
-            self._tell_origins()
+            self._log_all_origins()
         self.claims = _claims_of(proposals) if self._has_remote else _NO_CLAIMS
         replica.expect(sealed, proposals)
         return sealed
@@ -518,21 +554,21 @@ class Leading:
         self.reconfiguration.pending = None
         self.opening.clear()
         self.origins = Origins()
-        self._tell_origins()
+        self._log_all_origins()
         if replica.audit is not None:
             replica.audit(lost, has_failed=True)
         for proposal in lost:
-            self._lose(proposal)
+            self._abort(proposal)
         replica.syncs.release()
-        self._members_again_ms = replica.now_ms + _MEMBERS_AGAIN_MS
+        self._reconfig_retry_ms = replica.now_ms + _RECONFIG_RETRY_MS
 
-    def _lose(self, proposal: Proposal) -> None:
+    def _abort(self, proposal: Proposal) -> None:
         replica, txn, conversation = self.replica, proposal.txn, proposal.conversation
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.attached:
                 # Its requests since then were dropped without a reply, so the client has to reconnect.
-                replica.attached[txn.session_id].end("its session was to end, but the disk is full")
+                replica.attached[txn.session_id].end("its session could not be closed, because the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
         if not isinstance(conversation, Conversation):
@@ -552,10 +588,10 @@ class Leading:
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
         sync = PendingSync(self._newest_zxid, False, partial(answer_sync, self.replica, conversation), xid, body)
-        return sync if self._has_to_wait(sync) else None
+        return sync if self._queue_if_needed(sync) else None
 
-    def _has_to_wait(self, waiting: Waiting) -> bool:
-        """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if both hold now."""
+    def _queue_if_needed(self, waiting: Waiting) -> bool:
+        """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if they are."""
         ticket = self._ensemble.confirm()
         if not ticket and not self.outstanding_count:
             return False
@@ -572,7 +608,7 @@ class Leading:
         return self.proposed_zxid if self.outstanding_count else self.replica.tree.zxid
 
     def confirmed(self, ticket: int) -> None:
-        """Release the requests that waited for this leadership check (`OtherServers.confirm`) or an earlier one."""
+        """Release the requests that waited for this leadership check or an earlier one."""
         while self._unconfirmed and self._unconfirmed[0][0] <= ticket:
             _, waiting = self._unconfirmed.popleft()
             if isinstance(waiting, tuple):
@@ -609,11 +645,11 @@ class Leading:
                 self._ensemble.relay(link, answer)
         elif isinstance(message, Revalidate):
             self.replica.figures.sessions_revalidated += 1
-            self._take_back(link, server_id, message)
+            self._revalidate_for_learner(link, server_id, message)
         else:
-            raise PeerMessageError(f"a leader is not told {type(message).__name__}")
+            raise PeerMessageError(f"a leader does not accept {type(message).__name__}")
 
-    def _take_back(self, link: int, server_id: int, message: Revalidate) -> None:
+    def _revalidate_for_learner(self, link: int, server_id: int, message: Revalidate) -> None:
         session_id = message.session_id
 
         def tell(granted_ms: int) -> None:
@@ -625,7 +661,7 @@ class Leading:
                 self.origins.tell(self.proposed_zxid + 1, session_id, identities, message.port)
             self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, granted_ms))
 
-        self._move_session(session_id, message.password, message.timeout_ms, server_id, tell)
+        self._revalidate_session(session_id, message.password, message.timeout_ms, server_id, tell)
 
     def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
         kind, ticket, session_id, xid, opcode, body, identities, port = forward
@@ -642,11 +678,11 @@ class Leading:
         if opcode == _CREATE_SESSION_OPCODE:
             self._create_remote_session(remote, body)
         elif opcode not in WRITES:
-            raise PeerMessageError(f"opcode {opcode} is no write that a learner would forward")
+            raise PeerMessageError(f"opcode {opcode} is not a write that a learner would forward")
         elif not is_local and not self.touch(session_id) and session_id not in self.opening:
-            self._fail(remote, xid, opcode, SessionExpiredError.code, size)
+            self._propose_error(remote, xid, opcode, SessionExpiredError.code, size)
         elif not is_local and self.owners.setdefault(session_id, server_id) != server_id:
-            self._fail(remote, xid, opcode, SessionMovedError.code, size)
+            self._propose_error(remote, xid, opcode, SessionMovedError.code, size)
         elif opcode == _SET_DATA_OPCODE and size >= 4:
             self.propose_set(remote, xid, body, 0, size, unpack_int32(body)[0])
         elif opcode in PLAIN_CREATES and size >= 4:
@@ -675,9 +711,9 @@ class Leading:
         conversation.state = ConversationState.JOINING
         self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
 
-    def _has_room_for(self, session_id: int, asker: Asker) -> bool:
+    def _has_room_for(self, session_id: int, requester: Asker) -> bool:
         reserve = self._memory_limit.reserve
-        return reserve is None or reserve.admit(session_id, asker)
+        return reserve is None or reserve.admit(session_id, requester)
 
     def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
@@ -693,7 +729,7 @@ class Leading:
             else:
                 connecting.refuse(replica, conversation)
 
-        self._move_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
+        self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
     def _upgrade_session(self, conversation: Conversation) -> None:
         """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
@@ -707,12 +743,12 @@ class Leading:
         try:
             timeout_ms, password = connecting.CREATION.unpack(body)
         except StructError as error:
-            raise PeerMessageError(f"{len(body)} bytes do not ask for a session") from error
+            raise PeerMessageError(f"a createSession of {len(body)} bytes is malformed") from error
         if remote.session_id in self.replica.tree.sessions or remote.session_id in self.opening:
-            self._fail(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+            self._propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
         elif not self._has_room_for(remote.session_id, remote):
             self.origins.forget(remote.session_id)
-            self._fail(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+            self._propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
 
@@ -722,7 +758,7 @@ class Leading:
         txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
         self.propose(Proposal(txn, conversation, 0, Opcode.CREATE_SESSION, replica.now_ms))
 
-    def _move_session(
+    def _revalidate_session(
         self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
     ) -> None:
         """Revalidate a session for a client that has connected to `server_id`.
@@ -730,14 +766,14 @@ class Leading:
         The callback gets the timeout, or 0 if the session is gone or the password is wrong. It may be called later; see
         `_PendingRevalidation`.
         """
-        look = partial(self._revive_session, session_id, password, timeout_ms, server_id)
+        look = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
         granted_ms = look()
         session = self.replica.tree.sessions.get(session_id)
-        is_sure = granted_ms > 0 or (session is not None and session.password != password)
-        if is_sure or not self._has_to_wait(_Return(look, tell)):
+        is_certain = granted_ms > 0 or (session is not None and session.password != password)
+        if is_certain or not self._queue_if_needed(_PendingRevalidation(look, tell)):
             tell(granted_ms)
 
-    def _revive_session(self, session_id: int, password: bytes, timeout_ms: int, server_id: int) -> int:
+    def _touch_and_set_owner(self, session_id: int, password: bytes, timeout_ms: int, server_id: int) -> int:
         """Touch a session and record its new owner. Return the timeout, or 0 for a dead session or a wrong password."""
         replica = self.replica
         session = replica.tree.sessions.get(session_id)
@@ -762,13 +798,13 @@ class Leading:
         replica = self.replica
         replica.tracker.remove(session_id)
         self.opening.discard(session_id)
-        self._shed_ephemerals(session_id)
-        asking = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
-        txn = self.prepare.close_session(asking)
+        self._delete_excess_ephemerals(session_id)
+        context = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
+        txn = self.prepare.close_session(context)
         size = sum(map(len, txn.paths))
         self.propose(Proposal(txn, None, 0, Opcode.CLOSE_SESSION, replica.now_ms, size=size))
 
-    def _shed_ephemerals(self, session_id: int) -> None:
+    def _delete_excess_ephemerals(self, session_id: int) -> None:
         """Delete those ephemeral znodes of a closing session that do not fit into its closeSession txn.
 
         If the leader fails halfway, the next leader inherits the session and the remaining znodes.
@@ -780,8 +816,8 @@ class Leading:
             if left <= limits.CLOSE_SESSION_BYTES_MAX:
                 break
             left -= len(path)
-            asking = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
-            txn = self.prepare.shed(asking, path)
+            context = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
+            txn = self.prepare.shed(context, path)
             self.propose(Proposal(txn, None, 0, Opcode.DELETE, replica.now_ms, size=len(path)))
 
     def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
@@ -809,7 +845,7 @@ class Leading:
         """Log the address and identities of a session's client."""
         self.origins.tell(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
 
-    def _tell_origins(self) -> None:
+    def _log_all_origins(self) -> None:
         for session_id, conversation in self.replica.attached.items():
             self.tell_origin(session_id, conversation)
 
@@ -832,7 +868,7 @@ class Leading:
         self.heed_memory()
         at = self.proposed_zxid + 1, replica.time_ms
         change = self.reconfiguration
-        if replica.now_ms >= self._members_again_ms:
+        if replica.now_ms >= self._reconfig_retry_ms:
             self._propose_members(change.introduce(*at) or change.heed_lines(*at) or change.go_over(*at))
         self._downgrade.tick()
         self._expire_sessions()
@@ -868,7 +904,7 @@ def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
     return min(len(proposals), limits.SEGMENT_TXNS_MAX)
 
 
-def _acl_weight_bytes(txn: Txn) -> int:
+def _acl_memory_bytes(txn: Txn) -> int:
     """Estimate the memory of a txn's ACLs, which can be much longer than in the request."""
     size = 0
     for part in parts_of(txn):
@@ -877,8 +913,8 @@ def _acl_weight_bytes(txn: Txn) -> int:
     return acls.MEMORY_PER_BYTE * size
 
 
-def _error_txn(asking: Asking, code: int) -> ErrorTxn:
-    return ErrorTxn(ERROR, asking.session_id, asking.cxid, asking.time_ms, code)
+def _error_txn(context: Asking, code: int) -> ErrorTxn:
+    return ErrorTxn(ERROR, context.session_id, context.cxid, context.time_ms, code)
 
 
 def _failed_multi(count: int, failed: MultiFailedError) -> bytes:

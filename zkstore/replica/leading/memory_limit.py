@@ -25,34 +25,34 @@ class MemoryLimit:
         reserve: the allowance for small writes while growth is refused, and None otherwise.
     """
 
-    __slots__ = ("_ensemble", "_replica", "_reported", "_tight", "reserve")
+    __slots__ = ("_at_limit", "_ensemble", "_replica", "_reported", "reserve")
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers) -> None:
         self._replica = replica
         self._ensemble = ensemble
-        self._tight: set[int] = set()
+        self._at_limit: set[int] = set()
         self._reported: list[int] = []
         self.reserve: Reserve | None = None
-        self._refuse(replica.is_memory_tight)
+        self._set_refuses_growth(replica.is_memory_tight)
 
-    def _refuse(self, refuses_growth: bool) -> None:
+    def _set_refuses_growth(self, refuses_growth: bool) -> None:
         self._replica.refuses_growth = refuses_growth
         self.reserve = (self.reserve or Reserve(self._replica)) if refuses_growth else None
 
     def heard(self, server_id: int, *, is_tight: bool) -> None:
         """Record whether a learner is at its memory limit."""
         if is_tight:
-            self._tight.add(server_id)
+            self._at_limit.add(server_id)
         else:
-            self._tight.discard(server_id)
+            self._at_limit.discard(server_id)
 
     def tick(self, members: Membership | None) -> None:
         """Re-evaluate the limit. Learners that are out of sync are dropped, because they would not report recovery."""
         replica = self._replica
-        if self._tight:
-            self._tight &= self._ensemble.in_step()
-        tight_voters = sorted(self._tight & members.voters) if members is not None else []
-        self._refuse(replica.is_memory_tight or bool(tight_voters))
+        if self._at_limit:
+            self._at_limit &= self._ensemble.in_step()
+        tight_voters = sorted(self._at_limit & members.voters) if members is not None else []
+        self._set_refuses_growth(replica.is_memory_tight or bool(tight_voters))
         if tight_voters != self._reported:
             self._reported = tight_voters
             if tight_voters:

@@ -15,7 +15,7 @@ from zkstore.model import origins
 from zkstore.model.acl import Identity
 from zkstore.model.origins import AS_BEFORE, OriginNote
 
-_KEPT_LETTERS_MAX: Final = 1_000
+_KEPT_CHARACTERS_MAX: Final = 1_000  # Identities beyond these two limits are remembered only by their hash.
 _KEPT_IDENTITIES_MAX: Final = 8
 
 NotedOrigin = tuple[tuple[Identity, ...], int]
@@ -41,7 +41,7 @@ class Origins:
 
     def tell(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """Record that a session's client has these identities and this port from `zxid` on."""
-        origin = _kept(identities), port
+        origin = _fingerprint(identities), port
         if self.noted.get(session_id) == origin:
             return
         if session_id not in self.noted and self._noted_before.get(session_id) == origin:
@@ -72,8 +72,8 @@ class Origins:
         return True
 
 
-def _kept(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
+def _fingerprint(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
     """Return a value for detecting changes. It outlives the connection, so long identities are replaced by a hash."""
-    if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_LETTERS_MAX:
+    if len(identities) <= _KEPT_IDENTITIES_MAX and sum(len(name) for _, name in identities) <= _KEPT_CHARACTERS_MAX:
         return identities
     return (Identity("", str(hash(identities))),)

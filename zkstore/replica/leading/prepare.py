@@ -104,7 +104,7 @@ class Preparation:
     Args:
         skip_acl: skip all ACL checks (ZooKeeper's skipACL=yes).
         extended_types: allow TTL znodes.
-        enforce_quota: refuse writes that exceed a hard quota, judged by committed usage.
+        enforce_quota: refuse writes that exceed a hard quota, based on committed usage.
         guards_config: refuse setData on /zookeeper/config even for super, because it holds the membership.
         may_overflow: called when a sequence counter reaches its maximum. It returns whether the counter may continue
         with negative numbers.
@@ -150,35 +150,35 @@ class Preparation:
 
     # --- operations on one znode ------------------------------------------------------------------
 
-    def create(self, asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
+    def create(self, context: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
         """Prepare a create, create2, createContainer or createTTL. The txn's path includes any sequence number."""
         flags = request.flags
         if flags not in _MODES:
             raise BadArgumentsError(request.path)
         if flags in _TTL and not self._extended_types:
             raise UnimplementedError(request.path)
-        owner = _stored_owner(asking, opcode, request)
-        asked = _not_null(request.path)
-        parent_path = paths.requested_parent(asked)
-        acl = acls.fix_up(request.acl, asking.identities, schemes=self._acl_schemes)
+        owner = _stored_owner(context, opcode, request)
+        requested = _not_null(request.path)
+        parent_path = paths.requested_parent(requested)
+        acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
         parent = self._outstanding.look(parent_path)
         if parent is None:
-            raise NoNodeError(asked)
+            raise NoNodeError(requested)
         if parent.acl is not OPEN_ACL:
-            self._demand(acls.CREATE, parent.acl, asking, asked)
-        path = paths.sequential(asked, parent.created) if flags in _SEQUENTIAL else asked
+            self._check_acl(acls.CREATE, parent.acl, context, requested)
+        path = paths.sequential(requested, parent.created) if flags in _SEQUENTIAL else requested
         paths.check(path)
         if self._outstanding.look(path) is not None:
             raise NodeExistsError(path)
         if parent.is_ephemeral:
             raise NoChildrenForEphemeralsError(path)
         if self._enforce_quota:
-            self._demand_quota(path, 1, len(request.data or b""))
-        session_id, cxid, time_ms, zxid, _, _ = asking
+            self._check_quota(path, 1, len(request.data or b""))
+        session_id, cxid, time_ms, zxid, _, _ = context
         _, _, version, aversion, created, num_children, parent_owner, parent_acl = parent
         kind, created = CREATE, created + 1
         if not created & COUNTER_MAX:
-            kind, created = self._turned(created)
+            kind, created = self._overflow_counter(created)
         self._outstanding.expect(
             parent_path,
             make_prospect((zxid, True, version, aversion, created, num_children + 1, parent_owner, parent_acl)),
@@ -189,13 +189,13 @@ class Preparation:
         entries = None if acl is OPEN_ACL else acl
         return _make_create((kind, session_id, cxid, time_ms, path, request.data, entries, owner))
 
-    def _turned(self, created: int) -> tuple[int, int]:
+    def _overflow_counter(self, created: int) -> tuple[int, int]:
         """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
         if created and not self._may_overflow():
             return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
         return CREATE_OVERFLOWING, -created
 
-    def delete(self, asking: Asking, request: DeleteRequest) -> DeleteTxn:
+    def delete(self, context: Asking, request: DeleteRequest) -> DeleteTxn:
         """Prepare a delete. The permission is checked on the parent, and the version on the znode itself."""
         path = _not_null(request.path)
         if path in paths.PROTECTED:
@@ -204,17 +204,17 @@ class Preparation:
         parent = self._outstanding.look(parent_path)
         if parent is None:
             raise NoNodeError(path)
-        self._demand(acls.DELETE, parent.acl, asking, path)
+        self._check_acl(acls.DELETE, parent.acl, context, path)
         znode = self._outstanding.look(path)
         if znode is None:
             raise NoNodeError(path)
-        _demand_version(request.version, znode.version, path)
+        _check_version(request.version, znode.version, path)
         if znode.num_children:
             raise NotEmptyError(path)
-        self._expect_gone(asking.zxid, path, znode, parent_path, parent)
-        return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
+        self._record_deletion(context.zxid, path, znode, parent_path, parent)
+        return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
-    def set_data(self, asking: Asking, request: SetDataRequest) -> SetDataTxn:
+    def set_data(self, context: Asking, request: SetDataRequest) -> SetDataTxn:
         """Prepare a setData."""
         path = request.path or b""
         znode = self._outstanding.look(path)
@@ -222,60 +222,60 @@ class Preparation:
             paths.check(path)
             raise NoNodeError(path)
         if znode.acl is not OPEN_ACL:
-            self._demand(acls.WRITE, znode.acl, asking, path)
+            self._check_acl(acls.WRITE, znode.acl, context, path)
         if self._guards_config and path == CONFIG:
             raise NoAuthError(path)
         if self._enforce_quota:
             record = self._tree.records.get(path)
             before = b"" if record is None else data_of(record)
-            self._demand_quota(path, 0, len(request.data or b"") - len(before or b""))
+            self._check_quota(path, 0, len(request.data or b"") - len(before or b""))
         if request.version != -1 and request.version != znode.version:
             raise BadVersionError(path)
         _, _, version, aversion, created, num_children, owner, acl = znode
         version = next_version(version)
         self._outstanding.expect(
-            path, Prospect(asking.zxid, True, version, aversion, created, num_children, owner, acl)
+            path, Prospect(context.zxid, True, version, aversion, created, num_children, owner, acl)
         )
-        return SetDataTxn(SET_DATA, asking.session_id, asking.cxid, asking.time_ms, path, request.data, version)
+        return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
-    def set_acl(self, asking: Asking, request: SetAclRequest) -> SetAclTxn:
+    def set_acl(self, context: Asking, request: SetAclRequest) -> SetAclTxn:
         """Prepare a setACL. The request's version is compared with the ACL version."""
-        path = _checked(request.path)
-        acl = acls.fix_up(request.acl, asking.identities, schemes=self._acl_schemes)
+        path = _valid_path(request.path)
+        acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
         znode = self._outstanding.look(path)
         if znode is None:
             raise NoNodeError(path)
-        self._demand(acls.ADMIN, znode.acl, asking, path)
-        _demand_version(request.version, znode.aversion, path)
+        self._check_acl(acls.ADMIN, znode.acl, context, path)
+        _check_version(request.version, znode.aversion, path)
         aversion = next_version(znode.aversion)
-        self._outstanding.expect(path, znode._replace(zxid=asking.zxid, aversion=aversion, acl=acl))
-        return SetAclTxn(SET_ACL, asking.session_id, asking.cxid, asking.time_ms, path, acl, aversion)
+        self._outstanding.expect(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
+        return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, aversion)
 
-    def may_reconfigure(self, asking: Asking) -> Prospect:
+    def may_reconfigure(self, context: Asking) -> Prospect:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
         znode = self._outstanding.look(CONFIG)
         assert znode is not None, "every tree has this znode"
-        self._demand(acls.WRITE, znode.acl, asking, CONFIG)
+        self._check_acl(acls.WRITE, znode.acl, context, CONFIG)
         return znode
 
-    def reconfig(self, asking: Asking, data: bytes) -> ReconfigTxn:
+    def reconfig(self, context: Asking, data: bytes) -> ReconfigTxn:
         """Prepare a reconfig. The caller has already checked everything except the permission."""
-        znode = self.may_reconfigure(asking)
-        self._outstanding.expect(CONFIG, znode._replace(zxid=asking.zxid, version=-1))
-        return ReconfigTxn(RECONFIG, asking.session_id, asking.cxid, asking.time_ms, data)
+        znode = self.may_reconfigure(context)
+        self._outstanding.expect(CONFIG, znode._replace(zxid=context.zxid, version=-1))
+        return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 
-    def check(self, asking: Asking, request: CheckVersionRequest) -> None:
+    def check(self, context: Asking, request: CheckVersionRequest) -> None:
         """Run a multi's check operation, which changes nothing."""
-        path = _checked(request.path)
+        path = _valid_path(request.path)
         znode = self._outstanding.look(path)
         if znode is None:
             raise NoNodeError(path)
-        self._demand(acls.READ, znode.acl, asking, path)
-        _demand_version(request.version, znode.version, path)
+        self._check_acl(acls.READ, znode.acl, context, path)
+        _check_version(request.version, znode.version, path)
 
     # --- multi ------------------------------------------------------------------------------------
 
-    def multi(self, asking: Asking, request: MultiRequest) -> MultiTxn:
+    def multi(self, context: Asking, request: MultiRequest) -> MultiTxn:
         """Prepare a multi. Each operation sees the effects of the earlier ones.
 
         On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
@@ -285,77 +285,77 @@ class Preparation:
         self._outstanding.begin()
         for index, (opcode, operation) in enumerate(request.ops):
             try:
-                acl_bytes += stored_acl_bytes(operation, asking.identities)
+                acl_bytes += stored_acl_bytes(operation, context.identities)
                 if acl_bytes > self._multi_acl_bytes_max:
                     raise InvalidAclError(operation.path)
                 if isinstance(operation, CheckVersionRequest):
-                    self.check(asking, operation)
+                    self.check(context, operation)
                 else:
-                    changes.append(self.change(asking, opcode, operation))
+                    changes.append(self.change(context, opcode, operation))
             except RequestError as cause:
                 self._outstanding.take_back()
-                for taken_back in changes:
-                    if isinstance(taken_back, CreateTxn) and taken_back.owner == asking.session_id:
-                        self._outstanding.retire_birth(asking.session_id, taken_back.path)
+                for rolled_back in changes:
+                    if isinstance(rolled_back, CreateTxn) and rolled_back.owner == context.session_id:
+                        self._outstanding.retire_birth(context.session_id, rolled_back.path)
                 if isinstance(cause, MarshallingError):
                     raise  # A malformed request fails as a whole, without per-operation results.
                 raise MultiFailedError(index, cause) from cause
         self._outstanding.keep()
-        return MultiTxn(MULTI, asking.session_id, asking.cxid, asking.time_ms, tuple(changes))
+        return MultiTxn(MULTI, context.session_id, context.cxid, context.time_ms, tuple(changes))
 
-    def change(self, asking: Asking, opcode: int, request: object) -> Change:
+    def change(self, context: Asking, opcode: int, request: object) -> Change:
         """Prepare any request that changes one znode."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
-            return self.create(asking, opcode, request)
+            return self.create(context, opcode, request)
         if isinstance(request, DeleteRequest):
-            return self.delete(asking, request)
+            return self.delete(context, request)
         if isinstance(request, SetDataRequest):
-            return self.set_data(asking, request)
+            return self.set_data(context, request)
         assert isinstance(request, SetAclRequest), f"{request!r} changes no znode"
-        return self.set_acl(asking, request)
+        return self.set_acl(context, request)
 
     # --- txns that the server initiates -----------------------------------------------------------
 
-    def close_session(self, asking: Asking) -> CloseSessionTxn:
+    def close_session(self, context: Asking) -> CloseSessionTxn:
         """Prepare a closeSession, requested or by expiry. It lists the ephemeral znodes that the session will own."""
-        outstanding, zxid = self._outstanding, asking.zxid
-        owned = outstanding.ephemerals(asking.session_id)
+        outstanding, zxid = self._outstanding, context.zxid
+        owned = outstanding.ephemerals(context.session_id)
         gone = GONE._replace(zxid=zxid)
         for path in owned:
             outstanding.expect(path, gone)
         # Update each parent only once: a session can own tens of thousands of znodes, and this blocks all clients.
         for parent_path, count in Counter(map(paths.parent_of, owned)).items():
             parent = outstanding.look(parent_path)
-            assert parent is not None, f"{parent_path!r} is not there, and has children"
+            assert parent is not None, f"{parent_path!r} has children, but does not exist"
             outstanding.expect(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - count))
-        return CloseSessionTxn(CLOSE_SESSION, asking.session_id, asking.cxid, asking.time_ms, tuple(owned))
+        return CloseSessionTxn(CLOSE_SESSION, context.session_id, context.cxid, context.time_ms, tuple(owned))
 
-    def shed(self, asking: Asking, path: bytes) -> DeleteTxn:
+    def shed(self, context: Asking, path: bytes) -> DeleteTxn:
         """Prepare the deletion of an ephemeral znode whose session is about to be closed."""
-        self._expect_deleted(asking.zxid, path)
-        return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
+        self._record_deletion_of(context.zxid, path)
+        return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
-    def reap(self, asking: Asking, path: bytes) -> DeleteTxn | None:
+    def reap(self, context: Asking, path: bytes) -> DeleteTxn | None:
         """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it."""
         znode = self._outstanding.look(path)
         if znode is None or znode.zxid or znode.num_children:
             return None
-        self._expect_deleted(asking.zxid, path)
-        return DeleteTxn(DELETE, asking.session_id, asking.cxid, asking.time_ms, path)
+        self._record_deletion_of(context.zxid, path)
+        return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _expect_deleted(self, zxid: int, path: bytes) -> None:
+    def _record_deletion_of(self, zxid: int, path: bytes) -> None:
         parent_path = paths.parent_of(path)
         znode, parent = self._outstanding.look(path), self._outstanding.look(parent_path)
-        assert znode is not None and parent is not None, f"{path!r} is not there to be deleted"
-        self._expect_gone(zxid, path, znode, parent_path, parent)
+        assert znode is not None and parent is not None, f"{path!r} cannot be deleted, because it does not exist"
+        self._record_deletion(zxid, path, znode, parent_path, parent)
 
-    def _expect_gone(self, zxid: int, path: bytes, znode: Prospect, parent_path: bytes, parent: Prospect) -> None:
+    def _record_deletion(self, zxid: int, path: bytes, znode: Prospect, parent_path: bytes, parent: Prospect) -> None:
         self._outstanding.expect(path, znode._replace(zxid=zxid, exists=False))
         self._outstanding.expect(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
 
-    def _demand_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
+    def _check_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
         """Refuse a write that exceeds a hard limit of the nearest quota. As in ZooKeeper, committed usage counts."""
         if not self._tree.quotas:
             return
@@ -370,8 +370,8 @@ class Preparation:
         if difference_bytes and -1 < allowed.data_bytes_hard < used.data_bytes + difference_bytes:
             raise QuotaExceededError(path)
 
-    def _demand(self, permission: int, acl: tuple[Acl, ...], asking: Asking, path: bytes) -> None:
-        if not (self._skip_acl or acls.allows(acl, permission, asking.identities, self._any_sasl_user)):
+    def _check_acl(self, permission: int, acl: tuple[Acl, ...], context: Asking, path: bytes) -> None:
+        if not (self._skip_acl or acls.allows(acl, permission, context.identities, self._any_sasl_user)):
             raise NoAuthError(path)
 
 
@@ -382,7 +382,7 @@ def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> int:
     return 0
 
 
-def _stored_owner(asking: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
+def _stored_owner(context: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
     """Return the owner to store, which encodes the kind of znode. The opcode decides for containers and TTLs."""
     if isinstance(request, CreateTtlRequest):
         if request.flags not in _TTL or not 1 <= request.ttl_ms <= TTL_MS_MAX:
@@ -394,17 +394,17 @@ def _stored_owner(asking: Asking, opcode: int, request: CreateRequest | CreateTt
         return CONTAINER_OWNER
     if request.flags not in EPHEMERAL_MODES:
         return 0
-    if asking.is_local:
+    if context.is_local:
         raise EphemeralOnLocalSessionError(request.path)
-    return asking.session_id
+    return context.session_id
 
 
-def _demand_version(expected: int, actual: int, path: bytes) -> None:
+def _check_version(expected: int, actual: int, path: bytes) -> None:
     if expected not in (-1, actual):
         raise BadVersionError(path)
 
 
-def _checked(path: bytes | None) -> bytes:
+def _valid_path(path: bytes | None) -> bytes:
     if path is None:
         raise BadArgumentsError(path)
     paths.check(path)

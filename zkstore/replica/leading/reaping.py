@@ -42,7 +42,7 @@ class Reaper:
             paths = list(islice(self._paths, _LOOKS_PER_TICK))
         for path in paths:
             owner = replica.tree.reapable.get(path)
-            if owner is None or path in replica.tree.children or not _is_over(replica, path, owner):
+            if owner is None or path in replica.tree.children or not _is_due(replica, path, owner):
                 continue
             if self._reap(path):
                 replica.figures.ttl_reaped += owner != CONTAINER_OWNER
@@ -52,7 +52,7 @@ class Reaper:
                 return
 
 
-def _is_over(replica: ReplicaState, path: bytes, owner: int) -> bool:
+def _is_due(replica: ReplicaState, path: bytes, owner: int) -> bool:
     """Return whether a childless container or TTL znode is due for deletion."""
     stat = replica.tree.stat(path)
     age_ms = replica.time_ms - stat.mtime_ms

@@ -53,16 +53,16 @@ class Reconfiguration:
         pending: the txn that is proposed but not yet applied, and its new membership.
     """
 
-    __slots__ = ("_able_since_ms", "_ensemble", "_replica", "members", "pending")
+    __slots__ = ("_ensemble", "_replica", "_supported_since_ms", "members", "pending")
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers, members: Membership | None) -> None:
         self._replica = replica
         self._ensemble = ensemble
-        self._able_since_ms: int | None = None
+        self._supported_since_ms: int | None = None
         self.members = members
         self.pending: tuple[ReconfigTxn, Membership] | None = None
 
-    def prepare(self, asking: Asking, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
+    def prepare(self, context: Asking, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
         """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
         settings, members = self._replica.settings, self.members
         if not settings.reconfig_enabled:
@@ -76,10 +76,10 @@ class Reconfiguration:
         voters_min = 2 if settings.standalone_enabled else 1
         try:
             if request.new_members is not None:
-                wanted = reconfiguration.replaced(request.new_members, version=asking.zxid, voters_min=voters_min)
+                wanted = reconfiguration.replaced(request.new_members, version=context.zxid, voters_min=voters_min)
             else:
                 wanted = reconfiguration.changed(
-                    members, request.joining, request.leaving, version=asking.zxid, voters_min=voters_min
+                    members, request.joining, request.leaving, version=context.zxid, voters_min=voters_min
                 )
         except MemberIdError as error:
             self._replica.notice(f"reconfig refused: {error}")
@@ -92,7 +92,7 @@ class Reconfiguration:
         # does count.
         if not self._ensemble.is_supported(wanted, without=members.observers):
             raise NewConfigNoQuorumError
-        txn = preparation.reconfig(asking, wanted.format().encode())
+        txn = preparation.reconfig(context, wanted.format().encode())
         self.pending = txn, wanted
         return txn
 
@@ -105,7 +105,7 @@ class Reconfiguration:
             return None
         version = zxids.make(zxids.epoch_of(zxid), 0)
         reached = max(self.members.ensemble_version, OVERFLOWING if self._replica.tree.overflowed else FIRST)
-        return self._name(replace(self.members, version=version, ensemble_version=reached), time_ms)
+        return self._own_change(replace(self.members, version=version, ensemble_version=reached), time_ms)
 
     def heed_lines(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that adopts the membership in the configuration files, or None if no change is due or possible.
@@ -118,7 +118,7 @@ class Reconfiguration:
         if wanted is None or not self._ensemble.is_supported(wanted):
             return None
         self._replica.notice(f"the members change to those of the server lines: {' '.join(wanted.lines())}")
-        return self._name(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
+        return self._own_change(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
 
     def go_over(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
@@ -128,22 +128,22 @@ class Reconfiguration:
         """
         if self.members is None or not self.members.version or self.pending is not None:
             return None
-        is_ordered = downgrade_order.ORDER in self._replica.tree.records
-        version, now_ms = self._ensemble.attainable_version(goes_back=is_ordered), self._replica.now_ms
+        is_requested = downgrade_order.ORDER in self._replica.tree.records
+        version, now_ms = self._ensemble.attainable_version(goes_back=is_requested), self._replica.now_ms
         present = self.members.ensemble_version
         if version == present or (version < present and self._has_overflowed()):
-            self._able_since_ms = None
+            self._supported_since_ms = None
             return None
-        if self._able_since_ms is None:
-            self._able_since_ms = now_ms
-        if version > present and now_ms - self._able_since_ms < self._replica.settings.go_over_ms:
+        if self._supported_since_ms is None:
+            self._supported_since_ms = now_ms
+        if version > present and now_ms - self._supported_since_ms < self._replica.settings.go_over_ms:
             return None
         why = "all members speak it" if version > present else "all members have zkstore.upgradeHold=true"
-        why = "as ordered" if is_ordered else why
+        why = "as ordered" if is_requested else why
         self._replica.notice(f"{why}: the ensemble goes over to version {version} of what servers write")
-        return self._name(replace(self.members, version=zxid, ensemble_version=version), time_ms)
+        return self._own_change(replace(self.members, version=zxid, ensemble_version=version), time_ms)
 
-    def _name(self, members: Membership, time_ms: int) -> ReconfigTxn:
+    def _own_change(self, members: Membership, time_ms: int) -> ReconfigTxn:
         """Build the txn of a membership change that the server itself initiates, and mark it as pending."""
         txn = ReconfigTxn(RECONFIG, 0, 0, time_ms, members.format().encode())
         self.pending = txn, members
@@ -178,7 +178,7 @@ class Reconfiguration:
             for path in sorted(self._replica.tree.overflowed)
         ]
         if not reasons and self._has_overflowed():
-            reasons = [f"sequence numbers are just passing {COUNTER_MAX}"]
+            reasons = [f"sequence numbers are about to pass {COUNTER_MAX}"]
         if self.members is not None and self.members.ensemble_version > SPOKEN_BEFORE.most:
             away = sorted(self._ensemble.away())
             reasons += [f"server {server_id} is down, and has to take part: start it as it was" for server_id in away]
@@ -190,7 +190,7 @@ class Reconfiguration:
 
     def applied(self) -> bool:
         """Make the pending membership current, now that its txn is applied. Return whether it lowered the version."""
-        assert self.pending is not None, "a change that nobody proposed"
+        assert self.pending is not None, "no reconfig is pending"
         before = self.members
         self.members, self.pending = self.pending[1], None
         return before is not None and self.members.ensemble_version < before.ensemble_version

@@ -26,11 +26,11 @@ from zkstore.replica.state import ReplicaState
 from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 
 _ZNODE_BYTES: Final = 500  # The memory of a znode and of its entry here, excluding path and data.
-_NOTE_BYTES: Final = 200
-_SESSION_BYTES: Final = 1 << 10
-_SESSIONS_BYTES_MIN: Final = 8 << 20
-_OLD_PARTS: Final = 64
-_NEW_PARTS: Final = 512
+_ENTRY_BYTES: Final = 200  # The memory of the entry for a setData or setACL.
+_SESSION_BYTES: Final = 1 << 10  # The estimated memory of a session.
+_SESSIONS_BYTES_MIN: Final = 8 << 20  # New sessions get this much even if the reserve is smaller.
+_OLD_PARTS: Final = 64  # A session from before the limit may draw one part in this many of what is left.
+_NEW_PARTS: Final = 512  # The same for a session that was created since.
 
 
 class _Pool:
@@ -54,7 +54,7 @@ class _Pool:
             del self._by_host[host]
 
 
-class _Drawn(NamedTuple):
+class _Charge(NamedTuple):
     """What one write was charged for a znode, and the length of the value that it paid for."""
 
     pool: _Pool
@@ -67,61 +67,63 @@ class _Drawn(NamedTuple):
 class Reserve:
     """Tracks what was drawn since growth was first refused. The reserve's size is `ReplicaState.reserve_bytes`."""
 
-    __slots__ = ("_by_path", "_by_session", "_new", "_newcomers", "_old", "_replica", "_sessions")
+    __slots__ = ("_by_path", "_by_session", "_new", "_new_sessions", "_old", "_replica", "_sessions")
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
         self._old, self._new, self._sessions = _Pool(), _Pool(), _Pool()
-        self._newcomers: dict[int, str] = {}  # The address of each session created since then.
+        self._new_sessions: dict[int, str] = {}  # The address of each session created since then.
         self._by_session: Counter[int] = Counter()
-        self._by_path: dict[bytes, list[_Drawn]] = {}
+        self._by_path: dict[bytes, list[_Charge]] = {}
 
-    def admit(self, session_id: int, asker: Asker) -> bool:
+    def admit(self, session_id: int, requester: Asker) -> bool:
         """Return whether a new session fits. Some always do, or no client could connect to delete znodes."""
-        host = _host_of(asker)
+        host = _host_of(requester)
         if self._sessions.left_bytes(max(self._replica.reserve_bytes, _SESSIONS_BYTES_MIN), host) < _SESSION_BYTES:
             return False
         self._sessions.draw(host, _SESSION_BYTES)
-        self._newcomers[session_id] = host
+        self._new_sessions[session_id] = host
         return True
 
-    def demand(self, asker: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
+    def demand(self, requester: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
-        costs = [self._cost(each, asker.identities) for each in requests if type(each) is not CheckVersionRequest]
+        costs = [self._cost(each, requester.identities) for each in requests if type(each) is not CheckVersionRequest]
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
             raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
         if size := sum(size for size, _ in costs):
-            pool = self._pool_of(asker)
-            left = pool.left_bytes(self._replica.reserve_bytes // 2, _host_of(asker))
-            if self._by_session[asker.session_id] + size > left // (_OLD_PARTS if pool is self._old else _NEW_PARTS):
+            pool = self._pool_of(requester)
+            left = pool.left_bytes(self._replica.reserve_bytes // 2, _host_of(requester))
+            if self._by_session[requester.session_id] + size > left // (
+                _OLD_PARTS if pool is self._old else _NEW_PARTS
+            ):
                 raise SystemFailureError
         return costs
 
-    def draw(self, asker: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
+    def draw(self, requester: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
         """Charge for a write that has passed `check_costs` and all other checks."""
-        pool, host = self._pool_of(asker), _host_of(asker)
+        pool, host = self._pool_of(requester), _host_of(requester)
         for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
             if size:
-                self._by_path.setdefault(path, []).append(_Drawn(pool, host, asker.session_id, size, data_bytes))
-                self._by_session[asker.session_id] += size
+                self._by_path.setdefault(path, []).append(_Charge(pool, host, requester.session_id, size, data_bytes))
+                self._by_session[requester.session_id] += size
                 pool.draw(host, size)
 
     def give_back(self, txn: Txn) -> None:
         """Refund the charges for the znodes that a txn deletes, and for the session that it closes."""
-        if isinstance(txn, CloseSessionTxn) and txn.session_id in self._newcomers:
-            self._sessions.draw(self._newcomers.pop(txn.session_id), -_SESSION_BYTES)
+        if isinstance(txn, CloseSessionTxn) and txn.session_id in self._new_sessions:
+            self._sessions.draw(self._new_sessions.pop(txn.session_id), -_SESSION_BYTES)
         # Only a znode's last change counts, because a multi can delete and re-create it.
         last = {path: part for part in parts_of(txn) for path in paths_of(part) if path in self._by_path}
         for path, part in last.items():
             if isinstance(part, DeleteTxn | CloseSessionTxn):
-                for drawn in self._by_path.pop(path):
-                    drawn.pool.draw(drawn.host, -drawn.size)
-                    self._by_session[drawn.session_id] -= drawn.size
-                    if not self._by_session[drawn.session_id]:
-                        del self._by_session[drawn.session_id]
+                for charge in self._by_path.pop(path):
+                    charge.pool.draw(charge.host, -charge.size)
+                    self._by_session[charge.session_id] -= charge.size
+                    if not self._by_session[charge.session_id]:
+                        del self._by_session[charge.session_id]
 
-    def _pool_of(self, asker: Asker) -> _Pool:
-        return self._new if asker.is_local or asker.session_id in self._newcomers else self._old
+    def _pool_of(self, requester: Asker) -> _Pool:
+        return self._new if requester.is_local or requester.session_id in self._new_sessions else self._old
 
     def _cost(self, request: object, identities: tuple[Identity, ...]) -> tuple[int, int]:
         """Return the memory that an operation adds to the tree, and the length of the value that it writes."""
@@ -130,7 +132,7 @@ class Reserve:
             data_bytes = len(request.data or b"")
             return _ZNODE_BYTES + len(request.path or b"") + data_bytes + acl_bytes, data_bytes
         if isinstance(request, SetAclRequest):
-            return acl_bytes and _NOTE_BYTES + len(request.path or b"") + acl_bytes, 0
+            return acl_bytes and _ENTRY_BYTES + len(request.path or b"") + acl_bytes, 0
         if not isinstance(request, SetDataRequest):
             return 0, 0
         path, data_bytes = request.path or b"", len(request.data or b"")
@@ -138,9 +140,9 @@ class Reserve:
         if data_bytes <= limits.SMALL_VALUE_BYTES_MAX:
             record = self._replica.tree.records.get(path)
             now = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
-            more -= max(now, *(drawn.data_bytes for drawn in self._by_path.get(path, ())), 0)
-        return (_NOTE_BYTES + len(path) + more if more > 0 else 0), data_bytes
+            more -= max(now, *(charge.data_bytes for charge in self._by_path.get(path, ())), 0)
+        return (_ENTRY_BYTES + len(path) + more if more > 0 else 0), data_bytes
 
 
-def _host_of(asker: Asker) -> str:
-    return asker.identities[0].id if asker.identities else ""
+def _host_of(requester: Asker) -> str:
+    return requester.identities[0].id if requester.identities else ""
