@@ -145,9 +145,9 @@ def test_a_field_of_another_type_or_beyond_its_bounds_never_passes_unchecked(
         ([m.FORWARDS, [[m.FORWARD, True, True, True, True, b"", [], True]]], "Forwards.forwards is"),
         ([m.FORWARDS, [7]], "Forwards.forwards is"),
         ([m.FORWARDS, 7], "Forwards.forwards is"),
-        ([99, 1], "of no kind that this zkstore knows"),
-        ([], "of no kind that this zkstore knows"),
-        (7, "of no kind that this zkstore knows"),
+        ([99, 1], "has an unknown kind"),
+        ([], "has an unknown kind"),
+        (7, "has an unknown kind"),
     ],
 )
 def test_what_is_wrong_is_named(fields: object, text: str) -> None:

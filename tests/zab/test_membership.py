@@ -127,7 +127,7 @@ def test_only_the_version_may_differ_between_same_members() -> None:
         ("server.1=a:1:2\nversion.1=1", "version.1=1 is not a version"),
         ("server.1=a:1:2\nversion=1\nversion=1", "c line 3: the version is given twice"),
         ("server.1=a:1:2\nweight.1=2", "weights count in groups only"),
-        ("server.1=a:1:2\ngroup.1=1\nweight.2=2", "weight.2 weighs a server that is not a member; add server.2"),
+        ("server.1=a:1:2\ngroup.1=1\nweight.2=2", "weight.2 refers to a server that is not a member; add server.2"),
         ("server.1=a:1:2\ngroup.1=1\nweight.1=-2", "c line 3: weight '-2' needs a number"),
         ("server.1=a:1:2\ngroup.1=1\nweight.1=0", "every voter has weight 0"),
         ("server.1=a:1:2\ngroup.1=1:2", "c: group.1 names 2, which is not a member; add server.2"),

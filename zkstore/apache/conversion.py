@@ -159,7 +159,7 @@ def records(tree: ApacheTree, progress: Callable[[str], None]) -> Iterator[tuple
             progress(f"{number:,} znodes written")
 
 
-def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, every_extras: dict[int, bytes]) -> bytes:
+def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, extras_cache: dict[int, bytes]) -> bytes:
     """Build the record of a znode with `count` children. `extras_cache` is keyed by ACL key."""
     content, stat = split(raw)
     key, owner, has_overflowed = stat.acl_key, stat.owner, stat.created < 0
@@ -167,11 +167,11 @@ def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, every_extras:
     shown = STAT.pack(
         *stat[:5], wrap32(2 * stat.created - count), stat.aversion, shown_owner, len(content) - 4, count, stat.pzxid
     )
-    extras = every_extras.get(key)
+    extras = extras_cache.get(key)
     if extras is None or owner or has_overflowed:
         extras = _extras(tree, path, key, owner, shown_owner, has_overflowed=has_overflowed)
         if not owner and not has_overflowed:
-            every_extras[key] = extras
+            extras_cache[key] = extras
     return content + shown + extras
 
 

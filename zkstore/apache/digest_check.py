@@ -47,21 +47,21 @@ class Difference(NamedTuple):
 class DigestCheck:
     """A `replica.state.Witness` that checks the replica's tree, and counts its comparisons in the replica's stats."""
 
-    __slots__ = ("_arrived", "_digest", "_expected", "_replica", "_tell", "_tree", "digests")
+    __slots__ = ("_arrived", "_digest", "_expected", "_replica", "_report", "_tree", "digests")
 
     def __init__(self, replica: ReplicaState, tell: Callable[[Difference], None]) -> None:
         self._replica = replica
-        self._tell = tell
+        self._report = tell
         self._expected: dict[int, int] = {}
         self._arrived = -1, 0
-        self._look_at(replica.tree)
+        self._track(replica.tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_KEPT_MAX)
 
     def arrives(self, zxid: int, digest: int) -> None:
         """Record the zxid and digest of the leader's snapshot, which is about to replace this server's tree."""
         self._arrived = zxid, digest
 
-    def _look_at(self, tree: Tree) -> None:
+    def _track(self, tree: Tree) -> None:
         """Start tracking a tree. Reuse the snapshot's digest if possible, because computing it can take seconds."""
         zxid, digest = self._arrived
         self._tree = tree
@@ -76,7 +76,7 @@ class DigestCheck:
     def before(self, txn: Txn) -> None:
         """Prepare for a txn that is about to be applied."""
         if self._tree is not self._replica.tree:  # a snapshot has replaced the tree
-            self._look_at(self._replica.tree)
+            self._track(self._replica.tree)
         self._digest.before(txn)
 
     def after(self, zxid: int, txn: Txn) -> None:
@@ -91,7 +91,7 @@ class DigestCheck:
         if found != expected:
             figures.digests_differing += 1
             self._digest.value = expected
-            self._tell(Difference(zxid, txn))
+            self._report(Difference(zxid, txn))
 
 
 class ApacheDigest:

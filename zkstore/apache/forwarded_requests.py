@@ -135,7 +135,7 @@ class ForwardedRequests:
     def synced(self, zxid: int) -> Synced:
         """Handle the reply to a sync, which follows all txns up to `zxid`. Raises ProtocolError if none is due."""
         if not self._syncs:
-            raise ProtocolError("the leader answers a sync that nobody waits for")
+            raise ProtocolError("the leader replied to a sync that was not requested")
         return Synced(SYNCED, self._syncs.popleft(), zxid)
 
     # --- session revalidation ---------------------------------------------------------------------
@@ -162,7 +162,7 @@ class ForwardedRequests:
         session_id, is_valid = packets.validity(data)
         asking = self._returning.popleft() if self._returning else None
         if session_id != (_NO_SESSION if asking is None else asking.session_id):
-            raise ProtocolError(f"the leader answers for session {hex_text(session_id)}, which nobody has asked about")
+            raise ProtocolError(f"the leader revalidated session {hex_text(session_id)}, which was not requested")
         return None if asking is None else Revalidated(REVALIDATED, asking.ticket, asking.timeout_ms if is_valid else 0)
 
 

@@ -139,20 +139,20 @@ class Interpreter:
         self._join: Join | None = None
         self._position: tuple[int, int] = (0, 0)  # the end of the learner's log, including all that it was sent
         self._joined_zxid = 0
-        self._has_joined = self._has_named_leader = self._is_adopted = self._is_up_to_date = self._serves = False
+        self._has_joined = self._has_sent_new_leader = self._is_adopted = self._is_up_to_date = self._serves = False
         self._proposed: deque[bytes] = deque()
         self._tree: ApacheTree | None = None
         self._zxid = 0
         self._open: list[Txn] = []
         self._first_zxid = 0
         self._open_bytes = 0
-        self._errands = ForwardedRequests(replica)
+        self._requests = ForwardedRequests(replica)
         self._owned = SessionEphemerals(replica)
         self._uncommitted = Uncommitted()
         self._pings: deque[int | None] = deque()
-        self._say(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
+        self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
 
-    def _say(self, kind: int, zxid: int, data: bytes | None = None) -> None:
+    def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
         self.to_leader.append(Packet(kind, zxid, data).encode())
 
     @property
@@ -168,14 +168,14 @@ class Interpreter:
     def ask_barrier(self) -> None:
         """Send a no-op request, whose reply shows that everything the leader sent earlier has arrived."""
         self.barrier_zxid = None
-        self.to_leader.append(self._errands.ask_for_nobody().encode())
+        self.to_leader.append(self._requests.ask_for_nobody().encode())
 
     # --- from the leader --------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
         """Process bytes from the leader. After a ProtocolError, the connection must be closed."""
         if self._tree is not None or self._snapshot is not None:
-            self._reassure()
+            self._keep_learner_alive()
         while True:
             if self._snapshot is not None:
                 if not self._snapshot.feed(data):
@@ -184,7 +184,7 @@ class Interpreter:
                 self._snapshot = None
             self._packets.feed(data)
             while (packet := self._packets.take()) is not None:
-                self._hear(packet)
+                self._receive(packet)
                 if packet.kind == packets.SNAP:
                     data = self._packets.rest()
                     self._snapshot = SnapshotStream(PACKET_BYTES_MAX)
@@ -192,9 +192,9 @@ class Interpreter:
             else:
                 break
         self._seal()
-        self._tell_committed()
+        self._send_commit()
 
-    def _hear(self, packet: Packet) -> None:
+    def _receive(self, packet: Packet) -> None:
         if packet.kind == packets.PING:
             self._ping(packet.zxid)
         elif self._held is not None:
@@ -202,9 +202,9 @@ class Interpreter:
             if packet.kind == packets.PROPOSAL:
                 self._confirm_early(packet.zxid)
         else:
-            self._heed(packet)
+            self._dispatch(packet)
 
-    def _heed(self, packet: Packet) -> None:
+    def _dispatch(self, packet: Packet) -> None:
         kind, data = packet.kind, packet.data or b""
         if kind == packets.INFORM:
             self._inform(packet.zxid, data)
@@ -220,17 +220,17 @@ class Interpreter:
             self._inform(packet.zxid, data[8:])
         elif kind == packets.SYNC:
             self._seal()  # Everything committed before the sync was sent before this reply.
-            self.to_learner.append(self._errands.synced(min(self._position[0], self.committed_zxid)))
+            self.to_learner.append(self._requests.synced(min(self._position[0], self.committed_zxid)))
         elif kind == packets.REVALIDATE:
-            answer = self._errands.revalidated(data)
+            answer = self._requests.revalidated(data)
             if answer is not None:
                 self.to_learner.append(answer)
-            elif not self._errands.is_nobody_awaited:
+            elif not self._requests.is_nobody_awaited:
                 self._seal()
                 self.barrier_zxid = self._position[0]
         elif kind == packets.LEADER_INFO and not self.epoch:
             self.epoch = epoch_of(packet.zxid)
-            self._name_epoch()
+            self._send_new_epoch()
         elif kind in (packets.SNAP, packets.TRUNC) and packet.zxid < self._keeps_zxid(self.epoch):
             raise DoubtfulLeaderError(f"the leader does not know {self._keeps_zxid(self.epoch):#x} to be committed yet")
         elif kind == packets.SNAP:
@@ -245,35 +245,35 @@ class Interpreter:
             self.members = data
             if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, data):
                 raise TakenNumberError(f"server {self._server_id} is a voter of the ensemble, and has our id")
-            self._say(packets.ACK, self.epoch << 32)
+            self._send(packets.ACK, self.epoch << 32)
             self._uncommitted.may_confirm = True
             if self._tree is None:
                 self._seal()
-                self._name_leader()
+                self._send_new_leader()
                 self._confirm(self._uncommitted.take_confirmed())
             else:
                 self._confirm(self._uncommitted.take_all())
         elif kind == packets.UP_TO_DATE:
-            self._say(packets.ACK, self.epoch << 32)
+            self._send(packets.ACK, self.epoch << 32)
             self._is_up_to_date = True
-            self._arrive()
+            self._publish_snapshot()
             self._serve()
 
     def _ping(self, zxid: int) -> None:
         """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
-        if self._has_named_leader:
+        if self._has_sent_new_leader:
             self._pings.append(zxid)
             self.to_learner.append(Ping(PING, 0, 0))
         elif self._held is not None:
-            self._reassure()
-            self._say(packets.PING, zxid, b"")
+            self._keep_learner_alive()
+            self._send(packets.PING, zxid, b"")
 
-    def _reassure(self) -> None:
+    def _keep_learner_alive(self) -> None:
         """Ping the learner, so that it does not time out while a snapshot is being received."""
         self._pings.append(None)
         self.to_learner.append(Ping(PING, 0, 0))
 
-    def _name_epoch(self) -> None:
+    def _send_new_epoch(self) -> None:
         if self.epoch and self._join is not None:
             ensemble_id = self._join.ensemble_id or self._ensemble_id
             self.to_learner.append(NewEpoch(NEW_EPOCH, self.epoch, ensemble_id))
@@ -293,7 +293,7 @@ class Interpreter:
     def _confirm(self, zxids: Iterable[int]) -> None:
         """Acknowledge each txn in order, because the leader measures the latency of each."""
         for zxid in zxids:
-            self._say(packets.ACK, zxid)
+            self._send(packets.ACK, zxid)
 
     def _commit(self, zxid: int) -> None:
         self._uncommitted.commit(zxid)
@@ -325,8 +325,8 @@ class Interpreter:
             self._seal()
         if not self._open:
             self._first_zxid = zxid
-        if self._errands.are_open:
-            self._errands.claim(len(self._open), translated, data)
+        if self._requests.are_open:
+            self._requests.claim(len(self._open), translated, data)
         if translated.digest is not None:
             self._expect(zxid, translated.digest)
         txn = translated.txn
@@ -342,7 +342,7 @@ class Interpreter:
             return
         tree, (zxid, crc) = self._replica.tree, self._position
         if epoch_of(self._first_zxid) == self.epoch:
-            self._name_leader()
+            self._send_new_leader()
         segment = segments.encode(
             self._open,
             prev_zxid=zxid,
@@ -350,33 +350,33 @@ class Interpreter:
             digest_zxid=tree.zxid,
             digest=tree.digest,
             prev_crc=crc,
-            notes=self._errands.take_notes(),
+            notes=self._requests.take_notes(),
         )
-        self._errands.logged(len(segment.data))
+        self._requests.logged(len(segment.data))
         self._position = segment.last_zxid, segment.crc
         self._uncommitted.sealed(segment.last_zxid)
         committed_zxid = self._uncommitted.take_committed() if self._serves else 0
-        self.to_learner.append(Propose(PROPOSE, segment.data, committed_zxid, self._errands.take_claims()))
+        self.to_learner.append(Propose(PROPOSE, segment.data, committed_zxid, self._requests.take_claims()))
         self._open, self._open_bytes = [], 0
 
-    def _tell_committed(self) -> None:
+    def _send_commit(self) -> None:
         """Tell the learner which of its segments are committed."""
         if self._serves and (zxid := self._uncommitted.take_committed()):
             self.to_learner.append(Commit(COMMIT, zxid))
 
     # --- the end of synchronisation ---------------------------------------------------------------
 
-    def _arrive(self) -> None:
+    def _publish_snapshot(self) -> None:
         """Publish the received snapshot. Installing it is irreversible, so this waits until a quorum has it too."""
         if self._tree is not None:
             self.arriving = Arriving(self._tree, self._zxid)
             self._tree = None
             self._held = deque()
 
-    def _name_leader(self) -> None:
+    def _send_new_leader(self) -> None:
         """Send NewLeader once. It must precede the txns of the leader's own epoch."""
-        if not self._has_named_leader:
-            self._has_named_leader = True
+        if not self._has_sent_new_leader:
+            self._has_sent_new_leader = True
             self.to_learner.append(NewLeader(NEW_LEADER, self.epoch, *self._position))
 
     def _serve(self) -> None:
@@ -393,36 +393,36 @@ class Interpreter:
         """Process a message from the learner to its leader."""
         match message:
             case Forward():
-                self.to_leader.append(self._errands.forward(message).encode())
+                self.to_leader.append(self._requests.forward(message).encode())
             case Forwards():
-                self.to_leader += [self._errands.forward(forward).encode() for forward in message.forwards]
+                self.to_leader += [self._requests.forward(forward).encode() for forward in message.forwards]
             case Ack():
                 self._uncommitted.durable_zxid = message.zxid
                 self._confirm(self._uncommitted.take_confirmed())
             case Pong():
                 self._pong(message)
             case SyncRequest():
-                self.to_leader.append(self._errands.sync(message).encode())
+                self.to_leader.append(self._requests.sync(message).encode())
             case Revalidate():
-                answer = self._errands.revalidate(message)
+                answer = self._requests.revalidate(message)
                 if isinstance(answer, Packet):
                     self.to_leader.append(answer.encode())
                 else:
                     self.to_learner.append(answer)
             case Join():
                 self._join = message
-                self._name_epoch()
+                self._send_new_epoch()
             case EpochAck():
-                self._found(message.last_zxid, message.last_crc)
+                self._on_position(message.last_zxid, message.last_crc)
             case Position():
-                self._found(message.last_zxid, message.last_crc)
+                self._on_position(message.last_zxid, message.last_crc)
             case NewLeaderAck():
                 self._is_adopted = True
                 self._serve()
             case _:
-                raise AssertionError(f"{message!r:.80} is nothing that a learner says")
+                raise AssertionError(f"{message!r:.80} is not a message from a learner")
 
-    def _found(self, zxid: int, crc: int) -> None:
+    def _on_position(self, zxid: int, crc: int) -> None:
         """Handle the learner's report of where its log ends: truncate it, ask the leader for more, or resume."""
         self._position = zxid, crc
         self._joined_zxid = zxid
@@ -430,19 +430,19 @@ class Interpreter:
         committed_zxid = max(self._replica.tree.zxid, self._keeps_zxid(self.epoch))
         if self._has_joined:
             held, self._held = self._held or deque(), None
-            self._name_leader()
+            self._send_new_leader()
             if self._follows:
                 proposed, self._proposed = self._proposed, deque()
                 for data in proposed:
                     self._learn(data)
             for packet in held:
-                self._heed(packet)
+                self._dispatch(packet)
             self._seal()
         elif zxid > committed_zxid:
             self.to_learner.append(Truncate(TRUNCATE, committed_zxid))
         else:
             self._has_joined = True
-            self._say(packets.ACK_EPOCH, 0 if self._wants_all else zxid, jute.int32(packets.NO_EPOCH))
+            self._send(packets.ACK_EPOCH, 0 if self._wants_all else zxid, jute.int32(packets.NO_EPOCH))
 
     def _pong(self, message: Pong) -> None:
         zxid = self._pings.popleft()
@@ -450,7 +450,7 @@ class Interpreter:
             return
         sessions = self._replica.tree.sessions
         touched = [(each, sessions[each].timeout_ms) for each in message.touched if each in sessions]
-        self._say(packets.PING, zxid, packets.heard(touched))
+        self._send(packets.PING, zxid, packets.heard(touched))
 
 
 class Uncommitted:

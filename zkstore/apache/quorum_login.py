@@ -13,8 +13,8 @@ from zkstore.wire import digest_md5
 
 _HEAD: Final = Struct(">Qii")
 _MAGIC: Final = 0x5F2435013501EDCC
-_GOES_ON: Final = 0
-_IS_DONE: Final = 1
+_IN_PROGRESS: Final = 0
+_SUCCESS: Final = 1
 _TOKEN_BYTES_MAX: Final = 4096
 _DIGEST_URI: Final = "zookeeper-quorum/zk-quorum-sasl-md5"
 
@@ -33,7 +33,7 @@ class QuorumLogin:
         self.outgoing = _packet(b"")
         self.is_done = False
         self.rest = b""
-        self._who = user, password
+        self._credentials = user, password
         self._nonce = nonce
         self._expected = b""
         self._data = b""
@@ -54,21 +54,21 @@ class QuorumLogin:
             self.rest, self._data = self._data, b""
 
     def _step(self, status: int, token: bytes) -> None:
-        if status == _GOES_ON:
+        if status == _IN_PROGRESS:
             try:
-                said, self._expected = digest_md5.respond(*self._who, token, _DIGEST_URI, self._nonce)
+                said, self._expected = digest_md5.respond(*self._credentials, token, _DIGEST_URI, self._nonce)
             except AuthFailedError as error:
                 raise PeerMessageError(
                     "the leader's challenge is not DIGEST-MD5, the only mechanism that an observer speaks"
                 ) from error
             self.outgoing += _packet(said)
-        elif status == _IS_DONE and token == self._expected:
+        elif status == _SUCCESS and token == self._expected:
             self.is_done = True
         else:
             raise PeerMessageError(
-                f"the leader does not let {self._who[0]!r} in: check zkstore.observeUser and its password"
+                f"the leader does not let {self._credentials[0]!r} in: check zkstore.observeUser and its password"
             )
 
 
 def _packet(token: bytes) -> bytes:
-    return _HEAD.pack(_MAGIC, _GOES_ON, len(token)) + token
+    return _HEAD.pack(_MAGIC, _IN_PROGRESS, len(token)) + token

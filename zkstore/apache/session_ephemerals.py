@@ -19,30 +19,30 @@ class SessionEphemerals:
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
-        self._later: deque[tuple[int, bytes, int]] = deque()  # zxid, path, and its owner or 0
+        self._unapplied: deque[tuple[int, bytes, int]] = deque()  # zxid, path, and its owner or 0
 
     def learned(self, translated: Translated) -> Txn:
         """Return the txn to log and apply, with the paths of a closeSession filled in."""
         zxid, txn = translated.zxid, translated.txn
-        later, applied_zxid = self._later, self._replica.tree.zxid
-        while later and later[0][0] <= applied_zxid:
-            later.popleft()
+        unapplied, applied_zxid = self._unapplied, self._replica.tree.zxid
+        while unapplied and unapplied[0][0] <= applied_zxid:
+            unapplied.popleft()
         if isinstance(txn, CloseSessionTxn):
             if not translated.lists_paths:
-                txn = txn._replace(paths=self._by(txn.session_id))
-            later += [(zxid, path, 0) for path in txn.paths]  # a session may be closed twice
+                txn = txn._replace(paths=self._owned_by(txn.session_id))
+            unapplied += [(zxid, path, 0) for path in txn.paths]  # a session may be closed twice
             return txn
         for change in parts_of(txn):
             if isinstance(change, CreateTxn) and change.owner:
-                later.append((zxid, change.path, change.owner))
+                unapplied.append((zxid, change.path, change.owner))
             elif isinstance(change, DeleteTxn):
-                later.append((zxid, change.path, 0))
+                unapplied.append((zxid, change.path, 0))
         return txn
 
-    def _by(self, session_id: int) -> tuple[bytes, ...]:
+    def _owned_by(self, session_id: int) -> tuple[bytes, ...]:
         """Return the ephemerals that a session owns after all learned txns."""
         paths = dict(self._replica.tree.ephemerals.get(session_id, {}))
-        for _, path, owner in self._later:
+        for _, path, owner in self._unapplied:
             if owner == session_id:
                 paths[path] = None
             else:

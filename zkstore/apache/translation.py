@@ -92,7 +92,7 @@ def _translate(body: bytes) -> Translated:
         collected = _Collector(header)
         digest = apache_txns.apply(collected, header, body)
     except DamageError as error:
-        raise _unfollowed(error) from error
+        raise _undecodable(error) from error
     session_id, cxid, zxid, time_ms, kind = header
     txn: Txn
     if collected.whole is not None:
@@ -115,11 +115,11 @@ def replay(tree: ApacheTree, zxid: int, body: bytes) -> int:
             apache_txns.apply(tree, header, body)
         return max(header.zxid, zxid)
     except DamageError as error:
-        raise _unfollowed(error) from error
+        raise _undecodable(error) from error
 
 
-def _unfollowed(error: DamageError) -> PeerMessageError:
-    return PeerMessageError(f"the leader's txn cannot be followed: {error}")
+def _undecodable(error: DamageError) -> PeerMessageError:
+    return PeerMessageError(f"the leader's txn cannot be decoded: {error}")
 
 
 class _Collector:

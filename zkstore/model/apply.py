@@ -67,7 +67,7 @@ def create(tree: Tree, zxid: int, txn: CreateFields) -> bytes:
         tree.add(path, parent, record)
     _count_children(tree, parent, zxid, 1, 1)
     if kind == CREATE_OVERFLOWING:
-        _turn_counter(tree, zxid, parent)
+        _flip_counter_sign(tree, zxid, parent)
     if tree.quotas or path.startswith(QUOTA_ROOT):
         quotas.created(tree, path, max(length, 0))
         return tree.records[path]  # A quota stats znode has just had its data computed.
@@ -257,7 +257,7 @@ def _count_children(tree: Tree, parent: bytes, zxid: int, changes: int, differen
     tree.records[parent] = records_.with_children(before, end, changes, difference, zxid)
 
 
-def _turn_counter(tree: Tree, zxid: int, path: bytes) -> None:
+def _flip_counter_sign(tree: Tree, zxid: int, path: bytes) -> None:
     """Record that a znode's sequence counter has changed sign."""
     before = tree.records[path]
     after = records_.make(

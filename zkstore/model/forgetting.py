@@ -29,14 +29,14 @@ SCRATCH: Final = b"/zookeeper/forget-"
 
 SCRATCH_BYTES: Final = 32
 
-_TEXT: Final = b"(forgotten)"
+_PLACEHOLDER: Final = b"(forgotten)"
 _OWN: Final = b"/zookeeper"
 _BEFORE: Final = 0
 
 
 def stand_in(data: bytes) -> bytes:
     """Return the placeholder that replaces `data`."""
-    return _TEXT[: len(data)].ljust(len(data), b".")
+    return _PLACEHOLDER[: len(data)].ljust(len(data), b".")
 
 
 class Wanted(NamedTuple):
@@ -77,7 +77,7 @@ class PastVersions:
         self._newest: dict[bytes, tuple[int, int] | None] = {}
         self._live: dict[bytes, tuple[int, int]] = {}  # the zxid that set the data, and its hash
         self._past: dict[bytes, set[int]] = {}
-        self._lives: list[tuple[int, int]] = []
+        self._ranges: list[tuple[int, int]] = []
         self._starts: list[int] = []
 
     def begin_with(self, path: bytes, record: bytes) -> None:
@@ -109,13 +109,13 @@ class PastVersions:
     def finish(self) -> None:
         """Merge the zxid ranges. Call this after the last txn and before any query."""
         merged: list[tuple[int, int]] = []
-        for begin, end in sorted(self._lives):
+        for begin, end in sorted(self._ranges):
             if merged and begin <= merged[-1][1]:
                 merged[-1] = merged[-1][0], max(end, merged[-1][1])
             else:
                 merged.append((begin, end))
-        self._lives = merged if self.are_there else []
-        self._starts = [begin for begin, _ in self._lives]
+        self._ranges = merged if self.are_there else []
+        self._starts = [begin for begin, _ in self._ranges]
 
     @property
     def were_any(self) -> bool:
@@ -130,7 +130,7 @@ class PastVersions:
     def were_there(self, zxid: int) -> bool:
         """Return whether the tree at `zxid` held any data that is to be erased."""
         at = bisect_right(self._starts, zxid) - 1
-        return at >= 0 and zxid < self._lives[at][1]
+        return at >= 0 and zxid < self._ranges[at][1]
 
     def forget(self, zxid: int, txn: Txn) -> Txn:
         """Return the txn with superseded data replaced, or the same object if it has none."""
@@ -154,7 +154,7 @@ class PastVersions:
         since_zxid, data = live
         is_scratch = path.startswith(SCRATCH)
         self.are_there |= not is_scratch
-        self._lives.append((since_zxid, zxid))
+        self._ranges.append((since_zxid, zxid))
         if since_zxid != _BEFORE:
             self.count += not is_scratch
             self.scratches += is_scratch

@@ -34,7 +34,9 @@ DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 _OWNER: Final = Struct(">q")
 
 _SLICE: Final = 256
-_GAPPY_BYTES: Final = 200  # bytes per path above which a dict is sparse; a dict that has just grown takes up to 120
+_SPARSE_BYTES_PER_PATH: Final = (
+    200  # bytes per path above which a dict is sparse; a dict that has just grown takes up to 120
+)
 _FEW: Final = 64
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
@@ -180,10 +182,10 @@ class Tree:
             for paths, values in slices:
                 count += len(paths)
                 records.update(zip(paths, values, strict=True))
-                odd += tree._take(paths, values)
+                odd += tree._add_to_totals(paths, values)
                 families.add(paths)
             families.finish()
-            tree._complete(odd, families.children, sessions, zxid)
+            tree._build_indexes(odd, families.children, sessions, zxid)
         except (StructError, ValueError, TypeError) as error:
             raise DamageError(f"a record is malformed ({error})") from error
         if count != len(records):
@@ -208,17 +210,17 @@ class Tree:
         tree = cls()
         tree.records = records
         tree.digest, tree.data_bytes = sums.digest, sums.data_bytes
-        tree._complete(sums.odd, children, sessions, zxid)
+        tree._build_indexes(sums.odd, children, sessions, zxid)
         return tree
 
-    def _take(self, paths: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
+    def _add_to_totals(self, paths: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
         """Add a batch of records to the totals, and return the paths of those with an owner or extras."""
         self.digest += sum(map(crc32, values, map(crc32, paths)))
         lengths = list(map(len, values))
         self.data_bytes += sum(map(len, paths)) + sum(lengths) - IMAGE_OVERHEAD * len(paths)
         return slices_.odd(paths, values, lengths)
 
-    def _complete(
+    def _build_indexes(
         self,
         odd: Iterable[bytes],
         children: dict[bytes, dict[bytes, None]],
@@ -295,7 +297,7 @@ class Tree:
         del siblings[path]
         if not siblings:
             del self.children[parent]
-        elif _is_mostly_gaps(siblings):
+        elif _is_sparse(siblings):
             self.children[parent] = dict.fromkeys(siblings)
         end = records_.image_end(record)
         self.data_bytes -= len(path) + end - IMAGE_OVERHEAD
@@ -306,7 +308,7 @@ class Tree:
                 owned.pop(path, None)
                 if not owned:
                     del self.ephemerals[owner]
-                elif _is_mostly_gaps(owned):
+                elif _is_sparse(owned):
                     self.ephemerals[owner] = dict.fromkeys(owned)
         if self.special.pop(path, None) is not None:
             self.reapable.pop(path, None)
@@ -416,10 +418,10 @@ class Tree:
             self.reapable[path] = extras.owner
 
 
-def _is_mostly_gaps(paths: dict[bytes, None]) -> bool:
+def _is_sparse(paths: dict[bytes, None]) -> bool:
     """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
 
     A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
     """
     count = len(paths)
-    return not count & (count - 1) and paths.__sizeof__() > _GAPPY_BYTES * (count + _FEW)
+    return not count & (count - 1) and paths.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)

@@ -80,7 +80,7 @@ _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
 }
 
 
-class _Crowd(dict[W, None]):
+class _WatcherSet(dict[W, None]):
     """Several watchers of one path, in order. The subclass distinguishes it from a sole watcher."""
 
     __slots__ = ()
@@ -92,7 +92,7 @@ class _Table(Generic[W]):
     __slots__ = ("at", "more_bytes", "of", "recursive_at")
 
     def __init__(self) -> None:
-        self.at: dict[bytes, W | _Crowd[W]] = {}
+        self.at: dict[bytes, W | _WatcherSet[W]] = {}
         # A watcher keeps its entry after its last watch has fired, and still counts as watching.
         self.of: dict[W, dict[bytes, int]] = {}
         # The recursive watches, so that a change checks its ancestors only if there are any.
@@ -118,24 +118,24 @@ class _Table(Generic[W]):
             self.at[path] = watcher
             return
         there = self.at[path]
-        if isinstance(there, _Crowd):
+        if isinstance(there, _WatcherSet):
             there[watcher] = None
         else:
-            self.at[path] = _Crowd({there: None, watcher: None})
+            self.at[path] = _WatcherSet({there: None, watcher: None})
 
     def watchers(self, path: bytes) -> list[W]:
         """Return the watchers registered at exactly `path`, in any mode."""
         if path not in self.at:
             return []
         there = self.at[path]
-        return list(there) if isinstance(there, _Crowd) else [there]
+        return list(there) if isinstance(there, _WatcherSet) else [there]
 
     def fire(self, path: bytes) -> list[W]:
         """Return the watchers registered at exactly `path`, and remove their standard watches."""
         if path not in self.at:
             return []
         fired = self.watchers(path)
-        left: _Crowd[W] = _Crowd()
+        left: _WatcherSet[W] = _WatcherSet()
         is_long = len(path) > _SHORT_PATH_BYTES
         for watcher in fired:  # There may be thousands on one znode.
             held = self.of[watcher]
@@ -193,7 +193,7 @@ class _Table(Generic[W]):
 
     def _leave(self, path: bytes, watcher: W) -> None:
         there = self.at[path]
-        if isinstance(there, _Crowd):
+        if isinstance(there, _WatcherSet):
             del there[watcher]
             if there:
                 return
@@ -251,10 +251,10 @@ class Watches(Generic[W]):
 
     def deleted(self, path: bytes, parent: bytes) -> list[Notification[W]]:
         """Return the notifications for a delete. A watcher of both data and children gets one event."""
-        nobody_is_near = (
+        is_unwatched = (
             path not in self.watched and path not in self.children_watched and parent not in self.children_watched
         )
-        if nobody_is_near and not self.watched_below:
+        if is_unwatched and not self.watched_below:
             return []
         events = self._data_events(EventType.NODE_DELETED, path)
         if path in self.children_watched:

@@ -34,9 +34,9 @@ _FORWARD_FIELDS: Final = len(Forward._fields)
 _PORT_MAX: Final = 0xFFFF
 _INT_MIN: Final = -(1 << 31)
 _INT_MAX: Final = (1 << 31) - 1
-_REMEMBERED_MAX: Final = 1024
-_REMEMBERED_ROWS_MAX: Final = 8
-_REMEMBERED_BYTES_MAX: Final = 1024
+_CACHED_MAX: Final = 1024
+_CACHED_ROWS_MAX: Final = 8
+_CACHED_BYTES_MAX: Final = 1024
 _right_identities: set[tuple[Any, ...]] = set()
 _Check: TypeAlias = Callable[[Any], bool]
 
@@ -94,8 +94,8 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
         return False
     if not _IDENTITIES(value):
         return False
-    if len(value) <= _REMEMBERED_ROWS_MAX and messages.identities_bytes(value) <= _REMEMBERED_BYTES_MAX:
-        if len(_right_identities) >= _REMEMBERED_MAX:
+    if len(value) <= _CACHED_ROWS_MAX and messages.identities_bytes(value) <= _CACHED_BYTES_MAX:
+        if len(_right_identities) >= _CACHED_MAX:
             _right_identities.clear()
         _right_identities.add(value)
     return True
@@ -213,7 +213,7 @@ def decode(data: bytes) -> Message:
             f"{len(data)} bytes are not a valid message ({type(error).__name__}: {error})"
         ) from error
     if type(fields) is not tuple or not fields or type(fields[0]) is not int or fields[0] not in _RECORDS:
-        raise PeerMessageError(f"a message of {len(data)} bytes is of no kind that this zkstore knows")
+        raise PeerMessageError(f"a message of {len(data)} bytes has an unknown kind")
     record, checks = _RECORDS[fields[0]]
     if len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")

@@ -126,7 +126,7 @@ class MultiResponse(NamedTuple):
                 record = _RESPONSES[kind]
                 results.append(Result(kind, 0, None if record is None else record.decode(reader)))
             else:
-                raise ProtocolError(f"a multi's result of the unknown type {kind}")
+                raise ProtocolError(f"a multi result has the unknown type {kind}")
 
     def encode(self) -> bytes:
         return b"".join([_encode(result) for result in self.results]) + TERMINATOR

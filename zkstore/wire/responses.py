@@ -27,7 +27,7 @@ def _paths(reader: Reader) -> tuple[bytes, ...]:
     paths = reader.vector(Reader.buffer) or ()
     present = tuple([path for path in paths if path is not None])
     if len(present) < len(paths):
-        raise ProtocolError("a null name in an answer")
+        raise ProtocolError("a response contains a null name")
     return present
 
 

@@ -139,7 +139,7 @@ class Core:
         """Whether the disk queue is empty."""
         return not self._disk
 
-    def _ask(self, effect: DiskEffect, point: Point | None = None, size: int = 0) -> None:
+    def _enqueue(self, effect: DiskEffect, point: Point | None = None, size: int = 0) -> None:
         if not self._disk:
             self.disk_asked_ms = self.now_ms
         self._disk.append((effect, point, size))
@@ -149,7 +149,7 @@ class Core:
     def promise(self, epoch: int) -> None:
         """Persist the promise never to follow a leader of a lower epoch."""
         assert epoch > self.promised_epoch, "promises only grow"
-        self._ask(Promise(epoch))
+        self._enqueue(Promise(epoch))
 
     def adopt(self, epoch: int, *, enrols: bool = False) -> None:
         """Persist that the log continues this epoch's history and, with `enrols`, that this server may vote.
@@ -158,42 +158,42 @@ class Core:
         """
         is_promised = epoch <= self.promised_epoch or self.settings.is_alone
         assert self.adopted_epoch <= epoch and is_promised, "an epoch is promised before it is adopted"
-        self._ask(Adopt(epoch, enrols, settles=self.settings.is_alone))
+        self._enqueue(Adopt(epoch, enrols, settles=self.settings.is_alone))
 
     def belong(self, ensemble_id: bytes) -> None:
         """Persist the id of the ensemble that this server belongs to."""
-        self._ask(Belong(ensemble_id))
+        self._enqueue(Belong(ensemble_id))
 
     def append(self, segment: Segment) -> None:
         """Append a segment to the log. The caller has checked that it follows the current end."""
         self.end = (segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
-        self._ask(_make_append((segment,)), self.end, len(segment.data))
+        self._enqueue(_make_append((segment,)), self.end, len(segment.data))
 
     def cut(self, point: Point) -> None:
         """Truncate the log to the end of a segment."""
         self.end = point
         while self._ends and self._ends[-1] > point[0]:
             self._ends.pop()
-        self._ask(Cut(point[0]), point)
+        self._enqueue(Cut(point[0]), point)
 
     def install_begin(self, zxid: int, crc: int, digest: int) -> None:
         """Start installing a snapshot from the leader."""
-        self._ask(InstallBegin(zxid, crc, digest))
+        self._enqueue(InstallBegin(zxid, crc, digest))
 
     def install_rows(self, rows: tuple[tuple[bytes, bytes], ...]) -> None:
         """Write a part of a snapshot to the disk."""
-        self._ask(InstallRows(rows), size=sum(map(len, chain.from_iterable(rows))))
+        self._enqueue(InstallRows(rows), size=sum(map(len, chain.from_iterable(rows))))
 
     def install_all(self, slices: RowSlices) -> None:
         """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
-        self._ask(InstallAll(slices))
+        self._enqueue(InstallAll(slices))
 
     def install(self, point: Point, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
         """Finish installing a snapshot. The tree and the log restart at `point`."""
         self.end = point
         self._ends.clear()
-        self._ask(Install(point[0], sessions), point)
+        self._enqueue(Install(point[0], sessions), point)
 
     def finish(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect is durable."""
@@ -205,7 +205,7 @@ class Core:
             self.durable = point
             if isinstance(asked, Append):
                 if self.committed_zxid < self.known_committed:
-                    self._tell_committed()
+                    self._report_committed()
             elif isinstance(asked, Cut):
                 self._drop(point[0])
             else:
@@ -260,11 +260,11 @@ class Core:
             assert zxid <= self.end[0], "what is not in the log cannot be committed in it"
             self.known_committed = zxid
             if self.pending and self.pending[0] <= zxid:
-                self._agree(self.pending[1])
+                self._commit_config(self.pending[1])
                 self.pending = None
-            self._tell_committed()
+            self._report_committed()
 
-    def _tell_committed(self) -> None:
+    def _report_committed(self) -> None:
         """Report commits only up to the durable end, so that a checkpoint is never ahead of the log."""
         zxid = min(self.known_committed, self.durable[0])
         if zxid > self.committed_zxid:
@@ -317,18 +317,18 @@ class Core:
             return
         if self.pending and self.pending[0] < zxid:
             # A leader proposes one reconfiguration at a time, so the previous one must be committed.
-            self._agree(self.pending[1])
+            self._commit_config(self.pending[1])
         self.pending = (zxid, membership)
         self.config_changes += 1
 
     def config_committed(self, membership: Membership) -> None:
         """Record a reconfiguration that was applied, or that arrived in a snapshot."""
         if membership.version >= self.config.version and membership.version > self.given_up_zxid:
-            self._agree(membership)
+            self._commit_config(membership)
             if self.pending and self.pending[1].version <= membership.version:
                 self.pending = None
 
-    def _agree(self, membership: Membership) -> None:
+    def _commit_config(self, membership: Membership) -> None:
         before, self.config = self.config, membership
         self.config_changes += 1
         clients_decide = self.settings.reconfig_enabled
@@ -355,7 +355,9 @@ class Core:
     def begin_anew(self, members: Membership) -> None:
         """Replace the committed configuration without consensus, because too many of its voters are gone."""
         gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
-        self.note(f"this server goes on without servers {gone}, which have no server.N line here and cannot be reached")
+        self.note(
+            f"this server continues without servers {gone}, which have no server.N line here and cannot be reached"
+        )
         reached = self.config.ensemble_version
         self.config, self.pending = replace(members, version=0, ensemble_version=reached), None
         self.given_up_zxid = self.end[0]

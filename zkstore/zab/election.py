@@ -33,7 +33,7 @@ ROUND_MAX: Final = 1 << 60
 """Votes with a higher round are ignored. Otherwise one bad message could exhaust the round numbers."""
 
 
-_LATE: Final = 8
+_OVERDUE_FACTOR: Final = 8
 """An election is overdue once the resend interval has grown by this factor: the vote was sent four times in vain."""
 
 GUESTS_MAX: Final = 64
@@ -163,7 +163,7 @@ class Voting:
         choice = self.server_id if first_choice is None or not self._may_lead(first_choice) else first_choice
         stands = (choice != self.server_id or may_stand) and self._may_lead(choice)
         self._choice = Candidate(adopted_epoch, last_zxid, choice) if stands and self._is_voter else NOBODY
-        self._turn_to(self._choice)
+        self._vote_for(self._choice)
         self._resend_ms = self._settings.resend_min_ms
         self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
         self._count(now_ms)
@@ -178,22 +178,22 @@ class Voting:
             if vote.sender in self._voters or (self.decision and vote.sender == self.decision.leader):
                 self._settled[vote.sender] = vote
             if vote.state == LOOKING:
-                self._tell([vote.sender])
+                self._send_vote([vote.sender])
         elif vote.sender in self._voters:
             self._gone.discard(vote.sender)
             self._heard.add(vote.sender)
-            self._heard_voter(vote, now_ms)
-            self._stand_again(now_ms)
+            self._receive_from_voter(vote, now_ms)
+            self._resume_candidacy(now_ms)
         elif vote.sender in self._guests or len(self._guests) < GUESTS_MAX:
             self._guests.add(vote.sender)
             if vote.config_version > self._config_version:
-                self._heard_voter(vote, now_ms)
+                self._receive_from_voter(vote, now_ms)
             elif vote.state == LEADING:
-                self._heard_settled(vote, now_ms)
+                self._receive_settled(vote, now_ms)
             elif vote.state == LOOKING and self._is_voter:
                 if vote.leader == vote.sender and vote.adopted_epoch >= 0:
                     self._contenders.add(vote.sender)
-                self._answer(vote)
+                self._reply_once(vote)
         return None
 
     def tick(self, now_ms: int) -> None:
@@ -201,11 +201,11 @@ class Voting:
         if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
         elif self._resend_due_ms is not None and now_ms >= self._resend_due_ms:
-            self._tell(self._voters | self._guests)
+            self._send_vote(self._voters | self._guests)
             self._resend_ms = min(self._resend_ms * 2, self._settings.resend_max_ms)
             self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
             if self._is_late:
-                self._lose_patience()
+                self._handle_overdue()
 
     def establish(self, epoch: int) -> None:
         """Record that the elected leader has established `epoch`, and that this server leads it or is in sync.
@@ -215,7 +215,7 @@ class Voting:
         assert self.decision is not None, "a server that looks is not established"
         self._is_established = True
         self._vote = Candidate(epoch, 0, self.decision.leader)
-        self._tell(self._voters | self._observers)
+        self._send_vote(self._voters | self._observers)
 
     def futile(self) -> str | None:
         """Return why the elected leader can no longer establish itself, or None. Call this after `receive_vote`.
@@ -225,7 +225,7 @@ class Voting:
         """
         if self.decision is None or self._is_established:
             return None
-        turned = {sender for sender, vote in self._settled.items() if self._has_turned(vote)}
+        turned = {sender for sender, vote in self._settled.items() if self._has_changed_vote(vote)}
         if self.state != LEADING:
             return f"server {self.decision.leader} does not lead" if self.decision.leader in turned else None
         if self._quorums.has_quorum(self._voters - turned):
@@ -234,35 +234,35 @@ class Voting:
 
     # --- this round -------------------------------------------------------------------------------
 
-    def _heard_voter(self, vote: Vote, now_ms: int) -> None:
+    def _receive_from_voter(self, vote: Vote, now_ms: int) -> None:
         """Process a vote from a voter, or from a server with a newer configuration."""
         if vote.state == LOOKING:
-            self._heard_looking(vote, now_ms)
+            self._receive_looking(vote, now_ms)
         else:
             # This includes observers, whose role may have changed in a reconfiguration that we have not seen.
-            self._heard_settled(vote, now_ms)
+            self._receive_settled(vote, now_ms)
 
-    def _heard_looking(self, vote: Vote, now_ms: int) -> None:
+    def _receive_looking(self, vote: Vote, now_ms: int) -> None:
         settled = self._settled.get(vote.sender)
         if settled is not None and settled.round != vote.round:
             # The sender is looking again. A vote of the same round would merely have arrived out of order.
             del self._settled[vote.sender]
         proposed = self._candidate(vote)
         if vote.round < self.round:
-            self._answer(vote)
+            self._reply_once(vote)
             return
         if vote.round > self.round:
             self.round = vote.round
             self._votes.clear()
-            self._turn_to(proposed if self._is_cut_off else max(self._choice, proposed))
+            self._vote_for(proposed if self._is_cut_off else max(self._choice, proposed))
         elif proposed < self._vote:
-            self._answer(vote)
-        self._take(vote.sender, proposed, now_ms)
+            self._reply_once(vote)
+        self._record_vote(vote.sender, proposed, now_ms)
 
-    def _take(self, sender: int, proposed: Candidate, now_ms: int) -> None:
+    def _record_vote(self, sender: int, proposed: Candidate, now_ms: int) -> None:
         """Record a voter's candidate in this round."""
         if proposed > self._vote:
-            self._turn_to(proposed)
+            self._vote_for(proposed)
         self._votes[sender] = max(self._votes.get(sender, NOBODY), proposed)
         self._count(now_ms)
 
@@ -277,21 +277,21 @@ class Voting:
         elif self._finalize_due_ms is None:
             self._finalize_due_ms = now_ms + self._settings.finalize_ms
 
-    def _turn_to(self, candidate: Candidate) -> None:
+    def _vote_for(self, candidate: Candidate) -> None:
         self._vote = candidate
         self._finalize_due_ms = None
         if self._is_voter:
             self._votes[self.server_id] = candidate
-        self._tell(self._voters | self._guests)
+        self._send_vote(self._voters | self._guests)
 
     # --- partial partitions -----------------------------------------------------------------------
 
     @property
     def _is_late(self) -> bool:
         """Whether this server has been looking for a long time."""
-        return self._resend_ms >= min(_LATE * self._settings.resend_min_ms, self._settings.resend_max_ms)
+        return self._resend_ms >= min(_OVERDUE_FACTOR * self._settings.resend_min_ms, self._settings.resend_max_ms)
 
-    def _lose_patience(self) -> None:
+    def _handle_overdue(self) -> None:
         """Follow any server that claims to lead, or else withdraw the candidacy if no quorum is reachable.
 
         Withdrawing needs a new round, because unreachable servers may already hold this server's vote for itself.
@@ -302,29 +302,29 @@ class Voting:
             if self._choice != NOBODY:
                 self.round += 1
                 self._votes.clear()
-                self._turn_to(NOBODY)
+                self._vote_for(NOBODY)
 
-    def _stand_again(self, now_ms: int) -> None:
+    def _resume_candidacy(self, now_ms: int) -> None:
         """Become a candidate again once a quorum is reachable."""
         if self._is_cut_off and self.state == LOOKING and self._quorums.has_quorum(self._heard):
             self._is_cut_off = False
             if self._choice > self._vote:
-                self._turn_to(self._choice)
+                self._vote_for(self._choice)
                 self._count(now_ms)
 
     # --- servers with a leader --------------------------------------------------------------------
 
-    def _heard_settled(self, vote: Vote, now_ms: int) -> None:
-        if vote.sender in self._voters and self._is_stranger(vote.leader) and len(self._guests) < GUESTS_MAX:
+    def _receive_settled(self, vote: Vote, now_ms: int) -> None:
+        if vote.sender in self._voters and self._is_unknown(vote.leader) and len(self._guests) < GUESTS_MAX:
             # The leader is not in our configuration, so it does not know yet that this server is looking.
             self._guests.add(vote.leader)
-            self._tell([vote.leader])
+            self._send_vote([vote.leader])
         known = self._settled.get(vote.sender)
         if known is None or not (_is_same_choice(known, vote) and known.adopted_epoch > vote.adopted_epoch):
             self._settled[vote.sender] = vote
         self._consider_all()
         if self.state == LOOKING and vote.sender in self._voters and vote.round == self.round:
-            self._take(vote.sender, self._candidate(vote), now_ms)
+            self._record_vote(vote.sender, self._candidate(vote), now_ms)
 
     def _consider_all(self) -> None:
         for leading in list(self._settled.values()):
@@ -347,9 +347,9 @@ class Voting:
             self.round = leading.round
             # The leader may have no weight here: its followers then use a configuration that we have not seen.
             established = Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader)
-            self._decide(established, "it leads already")
+            self._decide(established, "it is already leading")
 
-    def _has_turned(self, vote: Vote) -> bool:
+    def _has_changed_vote(self, vote: Vote) -> bool:
         assert self.decision is not None
         if vote.state == LOOKING:
             # Votes only improve within a round, so a better vote was sent after our decision.
@@ -367,16 +367,16 @@ class Voting:
             self.state = FOLLOWING if self._is_voter else OBSERVING
         self._settled.clear()
         self._finalize_due_ms = self._resend_due_ms = None
-        self._tell(self._voters | self._guests)
+        self._send_vote(self._voters | self._guests)
 
-    def _answer(self, vote: Vote) -> None:
+    def _reply_once(self, vote: Vote) -> None:
         """Send our vote once to a server that is behind. Its repeats are covered by our periodic resend."""
         answer = (vote, self._own_vote())
         if self._answers.get(vote.sender) != answer:
             self._answers[vote.sender] = answer
-            self._tell([vote.sender])
+            self._send_vote([vote.sender])
 
-    def _tell(self, server_ids: Iterable[int]) -> None:
+    def _send_vote(self, server_ids: Iterable[int]) -> None:
         vote = self._own_vote()
         self.gossip += [Gossip(to, vote) for to in sorted(server_ids) if to != self.server_id]
 
@@ -398,7 +398,7 @@ class Voting:
             return NOBODY
         return Candidate(vote.adopted_epoch, vote.last_zxid, vote.leader)
 
-    def _is_stranger(self, server_id: int) -> bool:
+    def _is_unknown(self, server_id: int) -> bool:
         return server_id not in self._voters and server_id not in self._guests and server_id != self.server_id
 
     def _may_lead(self, server_id: int) -> bool:

@@ -40,7 +40,7 @@ _CLIENT: Final = re.compile(rf"(?:(?P<host>{_HOST})?:)?(?P<port>\d{{1,5}})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
 _OTHER_LIST: Final = re.compile(r"[0-9]+(?:[\s,;]+[0-9]+)+")
 _EXPECTED: Final = "give host:peerPort:electionPort[:role];[clientHost:]clientPort, as in zk1:2888:3888;2181"
-_OWN_NAMES: Final = frozenset({"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"})
+_LOOPBACK_NAMES: Final = frozenset({"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"})
 WILDCARDS: Final = frozenset({"0.0.0.0", "0:0:0:0:0:0:0:0"})
 """The hosts that mean all interfaces, in the form that `Membership` stores."""
 
@@ -185,20 +185,20 @@ def parse_lines(lines: Iterable[str], where: str) -> Membership:
     """Like `parse`, for text that is already split into lines."""
     stripped = enumerate(map(str.strip, lines), 1)
     return parse_labelled(
-        ((f"{where} line {number}", line) for number, line in stripped if _says_something(line)), where
+        ((f"{where} line {number}", line) for number, line in stripped if _is_significant(line)), where
     )
 
 
-def _says_something(line: str) -> bool:
+def _is_significant(line: str) -> bool:
     return bool(line) and (not line.startswith("#") or line.startswith(_ENSEMBLE_VERSION))
 
 
 def parse_labelled(lines: Iterable[tuple[str, str]], where: str) -> Membership:
     """Like `parse`, for (label, line) pairs without blank lines or comments. Errors name the label."""
-    reading = _Reading()
+    parser = _Parser()
     for label, line in lines:
-        reading.take(label, line)
-    return checked(reading.membership(), where, reading.labels)
+        parser.take(label, line)
+    return checked(parser.membership(), where, parser.labels)
 
 
 def parse_member(server_id: int, spec: str, label: str) -> Member:
@@ -242,7 +242,7 @@ def checked(membership: Membership, where: str, labels: Mapping[int, str] | None
     for server_id, _ in membership.weights:
         if server_id not in known:
             raise ConfigError(
-                f"{where}: weight.{server_id} weighs a server that is not a member; add server.{server_id}"
+                f"{where}: weight.{server_id} refers to a server that is not a member; add server.{server_id}"
             )
     if not membership.groups:
         if membership.weights:
@@ -269,7 +269,7 @@ def checked(membership: Membership, where: str, labels: Mapping[int, str] | None
     return replace(membership, weights=full)
 
 
-class _Reading:
+class _Parser:
     """Accumulates the parsed lines of a configuration."""
 
     def __init__(self) -> None:
@@ -394,7 +394,7 @@ def is_loopback(host: str) -> bool:
     try:
         return ip_address(host.partition("%")[0]).is_loopback
     except ValueError:
-        return host.lower().rstrip(".") in _OWN_NAMES
+        return host.lower().rstrip(".") in _LOOPBACK_NAMES
 
 
 def host_and_port(host: str, port: int) -> str:

@@ -90,7 +90,7 @@ class Peer:
         self._next_link = -1
         self._waiting: dict[int, tuple[int, Join | None]] = {}
         self._failures = 0
-        self._retry_at_ms = self._adrift_since_ms = now_ms
+        self._retry_at_ms = self._leaderless_since_ms = now_ms
         self._first_choice: int | None = None
         self._gone: frozenset[int] = frozenset()
 
@@ -309,15 +309,15 @@ class Peer:
         """Validate the state read from disk, and start looking for a leader."""
         core = self._core
         self._is_started = True
-        self._adrift_since_ms = core.now_ms
+        self._leaderless_since_ms = core.now_ms
         if core.adopted_epoch > core.promised_epoch:
             core.stop(
                 "I2", core.end[0], f"epoch {core.adopted_epoch} is adopted, but only {core.promised_epoch} promised"
             )
         elif core.committed_zxid > core.end[0]:
             core.stop("I16", core.committed_zxid, f"the log ends at {core.end[0]:#x}, before what is committed")
-        core.effects.append(Look("the server starts"))
-        self._go_on()
+        core.effects.append(Look("the server is starting"))
+        self._advance()
 
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
@@ -325,7 +325,7 @@ class Peer:
         if core.is_stopped or not self._is_started:
             return
         if not self._is_established:
-            self._heed_lines()
+            self._force_local_members()
         if self._leader is not None:
             self._leader.tick()
         elif self._learner is not None:
@@ -336,7 +336,7 @@ class Peer:
             if core.now_ms - since_ms >= self.settings.init_ms:
                 del self._waiting[link]
                 core.hang_up(link, f"server {self.settings.server_id} has no leader yet")
-        self._go_on()
+        self._advance()
 
     def found_at(self, addresses: tuple[PeerAddress, ...]) -> None:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
@@ -355,13 +355,13 @@ class Peer:
             futile = self._election.futile()
             if futile is not None:
                 core.leave(futile)
-        self._go_on()
+        self._advance()
 
     def dialled(self, link: int, server_id: int) -> None:
         """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
         if self._learner is not None and not self._core.is_stopped:
             self._learner.dialled(link, server_id)
-            self._go_on()
+            self._advance()
 
     def accepted(self, link: int) -> None:
         """Report that another server has dialled this one."""
@@ -371,13 +371,13 @@ class Peer:
         if self._leader is not None:
             self._leader.accept(link)
         elif self._learner is not None:
-            self._turn_away(link)
+            self._refuse_learner(link)
         elif len(self._waiting) < limits.WAITING_LINKS_MAX:
             # The learner may have finished its election first. Keep the link until we know whether we lead.
             self._waiting[link] = (core.now_ms, None)
         else:
-            core.hang_up(link, f"{limits.WAITING_LINKS_MAX} learners wait already")
-        self._go_on()
+            core.hang_up(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
+        self._advance()
 
     def received(self, link: int, message: LinkMessage) -> None:
         """Process a message from a link."""
@@ -394,14 +394,14 @@ class Peer:
                 self._waiting[link] = (since_ms, message)
             else:
                 del self._waiting[link]
-                core.hang_up(link, f"a learner sent {message!r:.60} where it has to wait for a leader")
-        self._go_on()
+                core.hang_up(link, f"a learner sent {message!r:.60} before a leader was elected")
+        self._advance()
 
     def brought(self, link: int, slices: RowSlices) -> None:
         """Supply, from memory, all rows of the snapshot that has begun on the link."""
         if self._learner is not None and not self._core.is_stopped:
             self._learner.brought(link, slices)
-            self._go_on()
+            self._advance()
 
     def broke(self, link: int) -> None:
         """Report that a link has broken, or that a `Dial` has failed."""
@@ -412,7 +412,7 @@ class Peer:
             self._learner.broke(link)
         elif self._leader is not None:
             self._leader.broke(link)
-        self._go_on()
+        self._advance()
 
     def done(self, effect: DiskEffect) -> None:
         """Report that the oldest outstanding disk effect is durable."""
@@ -424,7 +424,7 @@ class Peer:
             self._leader.done(effect)
         elif self._learner is not None:
             self._learner.done(effect)
-        self._go_on()
+        self._advance()
 
     def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
@@ -436,17 +436,17 @@ class Peer:
         if core.is_stopped:
             return
         core.lose(effect)
-        reason = f"the disk is full: {text}" if is_full else f"the disk fails: {text}"
+        reason = f"the disk is full: {text}" if is_full else f"disk error: {text}"
         if is_full and self._leader is not None and self._leader.takes_back(reason):
             self._is_disk_ok = not self._leader.only_reads
-            self._go_on()
+            self._advance()
             return
         self._is_disk_ok = False
         if self._is_looking:
             self._is_electing = False
             core.note(reason)
         core.leave(reason)
-        self._go_on()
+        self._advance()
 
     def disk_ok(self) -> None:
         """Report that the disk accepts writes again."""
@@ -464,13 +464,13 @@ class Peer:
         self._is_disk_ok = True
         if self._leader is not None:
             self._leader.disk_ok()
-        self._go_on()
+        self._advance()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
         if self._leader is not None and not self._core.is_stopped:
             self._leader.snapshot_sent(link, zxid, crc)
-            self._go_on()
+            self._advance()
 
     # --- calls from the state machine -------------------------------------------------------------
 
@@ -480,12 +480,12 @@ class Peer:
         Quorums of both configurations are needed from now on. Do not call this for segments passed to `propose`.
         """
         self._core.config_logged(membership, zxid)
-        self._go_on()
+        self._advance()
 
     def config_committed(self, membership: Membership) -> None:
         """Report a reconfiguration that was applied, or that arrived in a snapshot."""
         self._core.config_committed(membership)
-        self._go_on()
+        self._advance()
 
     def propose(
         self, segment: Segment, claims: Mapping[int, Claims] | None = None, new_config: Membership | None = None
@@ -500,13 +500,13 @@ class Peer:
         assert self._leader is not None, "only a leader proposes"
         self._leader.propose(segment, claims, new_config)
         if new_config is not None:
-            self._go_on()
+            self._advance()
 
     def confirm(self) -> int:
         """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
         assert self._leader is not None and self._leader.is_established, "only a leader is confirmed"
         ticket = self._leader.confirm()
-        self._go_on()
+        self._advance()
         return ticket
 
     def hand_over(self, *, retires: bool = False) -> None:
@@ -518,7 +518,7 @@ class Peer:
         self._is_retired = self._is_retired or retires
         if self._leader is not None and not self._core.is_stopped:
             self._leader.hand_over()
-            self._go_on()
+            self._advance()
 
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
@@ -529,13 +529,13 @@ class Peer:
 
     # --- role changes -----------------------------------------------------------------------------
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Make the role changes that follow from the event just processed."""
         core = self._core
         if self._is_established and core.leaving is None and core.config_changes == self._config_changes:
             # This is by far the most common case. At most there are votes to send.
             if self._election.gossip:
-                self._pass_gossip()
+                self._flush_gossip()
             return
         while not core.is_stopped and self._is_started:
             if core.leaving is not None:
@@ -558,9 +558,9 @@ class Peer:
                 self._is_established = True
                 self._failures = 0
                 self._election.establish(role.epoch)
-        self._pass_gossip()
+        self._flush_gossip()
 
-    def _heed_lines(self) -> None:
+    def _force_local_members(self) -> None:
         """Force the locally configured members if they omit voters without which no quorum is possible.
 
         This happens at once if all addresses have changed. Otherwise the omitted voters must have been unreachable for
@@ -572,7 +572,7 @@ class Peer:
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
         if not own_lines.is_elsewhere(wanted, core.config):
-            is_early = core.now_ms - self._adrift_since_ms < self.settings.init_ms
+            is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
             if is_early or core.elders & (core.voters - wanted.by_id.keys()):
                 return
         core.begin_anew(wanted)
@@ -582,7 +582,7 @@ class Peer:
         if not self._is_looking:
             core.leave("the set of voters has changed")
 
-    def _pass_gossip(self) -> None:
+    def _flush_gossip(self) -> None:
         self._core.effects += self._election.gossip
         self._election.gossip.clear()
 
@@ -601,7 +601,7 @@ class Peer:
                 core.now_ms, core.adopted_epoch, core.durable[0], first_choice=self._first_choice, gone=self._gone
             )
 
-    def _epoch_alone(self) -> int:
+    def _standalone_epoch(self) -> int:
         """Return the epoch for a standalone server: 0 until the data has had an epoch or its zxids have run out."""
         core = self._core
         needs_none = core.promised_epoch == 0 and core.ensemble_id is None and not self._has_left_epoch_0
@@ -614,9 +614,9 @@ class Peer:
         if self.settings.is_alone:
             core.note("this server is alone, and leads")
             self._leader = Leader(core)
-            self._leader.begin_alone(self._epoch_alone())
+            self._leader.begin_alone(self._standalone_epoch())
         elif leader == self.settings.server_id:
-            core.note(f"this server is to lead: {reason}")
+            core.note(f"this server was elected leader: {reason}")
             self._leader = Leader(core)
             self._leader.begin()
             for link, (_, join) in waiting.items():
@@ -624,15 +624,15 @@ class Peer:
                 if join is not None:
                     self._leader.received(link, join)
         else:
-            core.note(f"server {leader} is to lead: {reason}")
+            core.note(f"server {leader} was elected leader: {reason}")
             # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
             dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.init_ms)
             self._learner = Learner(core, leader, self._next_link, dial_ms)
             self._learner.begin()
             for link in waiting:
-                self._turn_away(link)
+                self._refuse_learner(link)
 
-    def _turn_away(self, link: int) -> None:
+    def _refuse_learner(self, link: int) -> None:
         """Refuse a learner, because this server follows another leader."""
         reason = f"server {self.settings.server_id} follows server {self.leader_id}"
         self._core.send(link, Refusal(REFUSAL, reason))
@@ -642,7 +642,7 @@ class Peer:
         core = self._core
         core.leaving = None
         if self._is_established:
-            self._adrift_since_ms = core.now_ms
+            self._leaderless_since_ms = core.now_ms
         self._first_choice, core.first_choice = core.first_choice, None
         self._gone, core.gone = core.gone, frozenset()
         if self._leader is not None:

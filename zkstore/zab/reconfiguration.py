@@ -40,7 +40,7 @@ def changed(
     for member in _joining_members(joining):
         members[member.server_id] = member
     changed = replace(current, members=tuple(members[server_id] for server_id in sorted(members)), version=version)
-    return _workable(changed, "the change", voters_min)
+    return _validated(changed, "the change", voters_min)
 
 
 def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membership:
@@ -50,7 +50,7 @@ def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membersh
         ConfigError: A line or the resulting membership is invalid.
     """
     parts = [part for line in new_members.split("\n") for part in line.split(",")]
-    return _workable(replace(parse_lines(parts, _BULK), version=version), _BULK, voters_min)
+    return _validated(replace(parse_lines(parts, _BULK), version=version), _BULK, voters_min)
 
 
 def _leaving_ids(leaving: str | None) -> list[int]:
@@ -92,7 +92,7 @@ def _parts(text: str | None) -> list[str]:
     return [part.strip() for part in (text or "").split(",") if part.strip()]
 
 
-def _workable(membership: Membership, where: str, voters_min: int) -> Membership:
+def _validated(membership: Membership, where: str, voters_min: int) -> Membership:
     """Validate and return a membership. It needs enough voters, and hosts that fit into the peer handshake."""
     for member in membership.members:
         longest = max(len(address.host.encode()) for address in member.addresses)

@@ -333,7 +333,7 @@ def test_a_leader_that_a_change_in_its_log_removes_hands_over_before_it_serves(e
     newcomer = ensemble[3].stranger()
     newcomer.greet(session_id=77, password=b"p" * 16)  # a session that has ended
     ensemble.pass_time(3_000)
-    assert any("this server is to lead" in note for note in ensemble[3].notes)
+    assert any("this server was elected leader" in note for note in ensemble[3].notes)
     assert newcomer.greeted().session_id == 0
     assert ensemble.leader().peer.config.voters == {1, 2}
     assert ensemble.leader().client().create(b"/a").code == 0

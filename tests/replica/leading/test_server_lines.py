@@ -131,7 +131,7 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
         ensemble.run(1_000)
         known.add(node.peer.config.voters)
     assert known == {frozenset({1, 2, 3}), frozenset({4, 5, 6})}
-    assert node.notes == [f"server {ensemble.leader().server_id} is to lead: it leads already"]
+    assert node.notes == [f"server {ensemble.leader().server_id} was elected leader: it is already leading"]
 
 
 # --- lines that leave out a quorum ------------------------------------------------------------------
@@ -190,7 +190,7 @@ def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_foun
     ensemble.pass_time(5_000)
     assert members_of(ensemble) == {1, 2}
     assert ensemble.leader().client().get_data(b"/a").code == 0
-    assert any("goes on without servers 3, 4, 5" in note for note in ensemble[1].notes + ensemble[2].notes)
+    assert any("continues without servers 3, 4, 5" in note for note in ensemble[1].notes + ensemble[2].notes)
     ensemble.check()
 
 

@@ -239,7 +239,7 @@ def test_before_the_zxids_of_an_epoch_run_out_a_new_one_begins() -> None:
     assert script.core.leaving is None
     script.receive(2, ack(E1 + 3))
     script.pass_ms(10)
-    assert script.core.leaving == "the zxids of epoch 1 run out; a new epoch has to begin"
+    assert script.core.leaving == "the zxids of epoch 1 are exhausted; a new epoch must begin"
 
 
 def test_the_epoch_after_one_that_ran_out_has_all_its_zxids() -> None:

@@ -40,7 +40,7 @@ def test_handing_over_to_nobody_ends_after_a_while() -> None:
     for probe in range(1, 11):
         script.pass_ms(1_000)
         script.receive(2, m.Pong(m.PONG, probe, 0, ()))
-    assert script.core.leaving == "this server stops leading, though no other server was ready to take over"
+    assert script.core.leaving == "this server stepped down, although no other server was ready to take over"
 
 
 def test_who_is_to_hand_over_before_the_epoch_has_begun_does_not_lead() -> None:

@@ -21,7 +21,7 @@ E1 = 1 << 32
             m.Join(m.JOIN, 9, 2, ENSEMBLE, 0, 0),
             f"speaks version 9 between servers; this one speaks {SPOKEN}",
         ),
-        (m.Join(m.JOIN, m.VERSION, 1, ENSEMBLE, 0, 0), "another server calls itself 1"),
+        (m.Join(m.JOIN, m.VERSION, 1, ENSEMBLE, 0, 0), "another server also has the id 1"),
         (m.Join(m.JOIN, m.VERSION, 2, ENSEMBLE, 0, 7), "has a newer configuration (version 0x7)"),
     ],
 )
@@ -106,7 +106,7 @@ def test_a_stalled_disk_ends_leadership() -> None:
     for probe in range(1, 11):
         script.pass_ms(1_000)
         script.receive(2, m.Pong(m.PONG, probe, 0, ()))
-    assert script.core.leaving == "the disk has finished nothing for 10000 ms"
+    assert script.core.leaving == "the disk has made no progress for 10000 ms"
 
 
 def test_learners_that_live_and_make_no_progress_do_not_hold_up_for_ever() -> None:

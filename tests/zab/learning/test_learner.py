@@ -77,7 +77,7 @@ def test_a_leader_that_names_no_epoch_or_is_silent_is_left() -> None:
         script.pass_ms(4_900)
         script.receive(m.Ping(m.PING, 1, 0))
     script.pass_ms(900)
-    assert script.core.leaving == "server 3 named no epoch within 20000 ms"
+    assert script.core.leaving == "server 3 sent no epoch within 20000 ms"
     script = LearnerScript().syncing()
     script.pass_ms(9_999)
     assert script.core.leaving is None

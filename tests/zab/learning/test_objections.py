@@ -48,8 +48,8 @@ def test_an_ensemble_id_that_never_came_to_an_epoch_is_replaced() -> None:
     [
         ((E4 + 2, 0), E4 + 3, "the log ends at"),
         ((E4 + 1, 99), E4 + 2, "the log ends at"),
-        (None, E4 + 3, "a hole"),
-        (None, E5 + 2, "a hole"),
+        (None, E4 + 3, "a gap in the log"),
+        (None, E5 + 2, "a gap in the log"),
         (None, E5 + 1, "at stage"),
         (None, (6 << 32) + 1, "at stage"),
     ],
@@ -65,7 +65,7 @@ def test_a_segment_that_spans_epochs_or_is_damaged_is_refused() -> None:
     last = E4 + 0xFFFFFFFF
     script = LearnerScript(*make_chain(last - 1), promised=4, adopted=4).syncing()
     script.receive(m.Propose(m.PROPOSE, make_segment(script.core.end, last, 2).data, 0, ()))
-    assert "a hole" in (script.core.leaving or "")
+    assert "a gap in the log" in (script.core.leaving or "")
     script = LearnerScript(promised=4, adopted=4).syncing()
     script.receive(m.Propose(m.PROPOSE, b"zkS\x01nonsense", 0, ()))
     assert "damaged" in (script.core.leaving or "")

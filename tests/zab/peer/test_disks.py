@@ -161,6 +161,6 @@ def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:
     effect = node.pending_disk.popleft()
     assert effect == fx.Adopt(2)
     node.call("failed", effect, False, "input/output error")
-    assert node.notes[-1] == "the disk fails: input/output error" and not node.peer._is_electing
+    assert node.notes[-1] == "disk error: input/output error" and not node.peer._is_electing
     node.call("disk_ok")
     assert node.pending_disk.popleft() == fx.Adopt(2)

@@ -36,7 +36,7 @@ def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None
     assert fx.HangUp(6, "server 3 has no leader yet") in node.story
     for link in range(100, 165):
         node.call("accepted", link)
-    assert fx.HangUp(164, "64 learners wait already") in node.story
+    assert fx.HangUp(164, "64 learners are already waiting") in node.story
     node.call("broke", 100)
     node.call("accepted", 165)
     assert not any(isinstance(effect, fx.HangUp) and effect.link == 165 for effect in node.story)

@@ -65,7 +65,7 @@ class Discovery:
         if self.kind != QUORUM:
             enrolments = self._enrolments()
             self._needed = set(enrolments)
-            what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "epochs begin"
+            what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "a new epoch begins"
             core.note(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
         self.epoch = max([core.promised_epoch, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
@@ -131,7 +131,7 @@ class Discovery:
         if not spoken.least <= join.version <= spoken.most:
             return f"server {join.server_id} speaks version {join.version} between servers; this one speaks {spoken}"
         if join.server_id == core.server_id:
-            return f"another server calls itself {core.server_id}; give it an id of its own"
+            return f"another server also has the id {core.server_id}; give it an id of its own"
         if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
             return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
         return None

@@ -57,7 +57,7 @@ class _Handover:
     """
 
     def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, Handle]) -> None:
-        self.is_under_way = False
+        self.is_in_progress = False
         self._until_ms = 0
         self._core = core
         self._broadcast = broadcast
@@ -65,19 +65,19 @@ class _Handover:
 
     def begin(self) -> None:
         """Start the handover. Leadership ends as soon as possible, and after `sync_ms` at the latest."""
-        if not self.is_under_way:
-            self.is_under_way = True
+        if not self.is_in_progress:
+            self.is_in_progress = True
             self._until_ms = self._core.now_ms + self._core.settings.sync_ms
-            self.go_on()
+            self.advance()
 
     def tick(self) -> None:
         """Step down if a successor is ready or the handover has timed out."""
         if self._core.now_ms >= self._until_ms:
-            self._core.leave("this server stops leading, though no other server was ready to take over")
+            self._core.leave("this server stepped down, although no other server was ready to take over")
         else:
-            self.go_on()
+            self.advance()
 
-    def go_on(self) -> None:
+    def advance(self) -> None:
         """Step down if nothing is in flight, and either a successor is ready or there is no other voter."""
         core = self._core
         if core.leaving is not None or len(self._broadcast):
@@ -90,7 +90,7 @@ class _Handover:
                     core.send(handle.link, HandOver(HAND_OVER, successor))
             core.leave("leadership was handed over", first_choice=successor)
         elif not others:
-            core.leave("leading ends")
+            core.leave("this server has stopped leading")
 
     def _is_ready(self, handle: Handle) -> bool:
         """Return whether the learner could lead at once: it has the whole log and can be elected."""
@@ -124,7 +124,7 @@ class Leader:
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
         self._handover = _Handover(core, self.broadcast, self._handles)
-        self._pulse = Pulse(core, self._handles)
+        self._heartbeats = Pulse(core, self._handles)
 
     # --- beginning --------------------------------------------------------------------------------
 
@@ -172,13 +172,13 @@ class Leader:
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called."""
-        return None if self.is_alone else self._pulse.due_ms
+        return None if self.is_alone else self._heartbeats.due_ms
 
     # --- links ------------------------------------------------------------------------------------
 
     def accept(self, link: int) -> None:
         """Accept a link from a learner."""
-        assert link not in self._handles, f"link {link} stands already"
+        assert link not in self._handles, f"link {link} is already open"
         if len(self._handles) >= limits.LEARNERS_MAX:
             self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
             return
@@ -188,7 +188,7 @@ class Leader:
         """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
         handle = self._handles.pop(link, None)
         if handle is not None and handle.has_vote:
-            self._pulse.lost(handle.server_id)
+            self._heartbeats.lost(handle.server_id)
 
     def _drop(self, handle: Handle, reason: str) -> None:
         self.broke(handle.link)
@@ -211,12 +211,12 @@ class Leader:
             return  # The learner sent this before it saw the link close.
         handle.heard_ms = self.core.now_ms
         if handle.has_vote:
-            self._pulse.heard(handle.server_id)
-        wrong = self._take(handle, message) if handle.expects(message) else self._misplaced(handle, message)
-        if wrong is not None and link in self._handles:
-            self._drop(handle, wrong)
+            self._heartbeats.heard(handle.server_id)
+        problem = self._dispatch(handle, message) if handle.expects(message) else self._unexpected(handle, message)
+        if problem is not None and link in self._handles:
+            self._drop(handle, problem)
 
-    def _take(self, handle: Handle, message: LinkMessage) -> str | None:
+    def _dispatch(self, handle: Handle, message: LinkMessage) -> str | None:
         """Dispatch an expected message. Return the reason to close the link, or None."""
         match message:
             case Ack():
@@ -237,9 +237,9 @@ class Leader:
             case NewLeaderAck():
                 return self._epoch_adopted(handle)
             case _:
-                return self._misplaced(handle, message)
+                return self._unexpected(handle, message)
 
-    def _misplaced(self, handle: Handle, message: LinkMessage) -> str:
+    def _unexpected(self, handle: Handle, message: LinkMessage) -> str:
         reason = f"server {handle.server_id} sent {message!r:.120}, which is unexpected at stage {handle.stage}"
         self.core.note(reason)
         return reason
@@ -256,7 +256,7 @@ class Leader:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
         if handle.has_vote:
-            self._pulse.heard(join.server_id)
+            self._heartbeats.heard(join.server_id)
         elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
             core.leave(f"server {join.server_id} has come back without a vote, and this epoch needs its vote")
             return None
@@ -275,18 +275,18 @@ class Leader:
         if self._discovery.has_own_vote:
             self._sync.adopted.add(core.server_id)
         for handle in [handle for handle in self._handles.values() if handle.stage == PLACED]:
-            wrong = self._sync.place(handle, handle.point)
-            if wrong is not None:
-                self._drop(handle, wrong)
+            problem = self._sync.place(handle, handle.point)
+            if problem is not None:
+                self._drop(handle, problem)
         self._activate()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Record that a snapshot has been sent completely."""
         handle = self._handles.get(link)
         if handle is not None and self._sync is not None:
-            wrong = self._sync.snapshot_sent(handle, (zxid, crc))
-            if wrong is not None:
-                self._drop(handle, wrong)
+            problem = self._sync.snapshot_sent(handle, (zxid, crc))
+            if problem is not None:
+                self._drop(handle, problem)
 
     def _epoch_adopted(self, handle: Handle) -> str | None:
         """Process a NewLeaderAck: the learner has adopted the epoch on disk."""
@@ -295,7 +295,7 @@ class Leader:
         self.broadcast.count(handle)
         if self.phase == ACTIVE:
             self._commit()  # This learner's log may complete a quorum, and no further Ack may ever arrive.
-            return self._supply(handle)
+            return self._catch_up(handle)
         self._activate()
         return None
 
@@ -307,20 +307,20 @@ class Leader:
         self._establish()
         for handle in list(self._handles.values()):
             self._feed(handle)
-        self._leave_to_members()
+        self._hand_over_if_not_voter()
 
-    def _supply(self, handle: Handle) -> str | None:
+    def _catch_up(self, handle: Handle) -> str | None:
         """Send a learner the segments that it lacks. Return the reason to close the link, or None."""
         assert self._sync is not None, "learners are fed in synchronisation"
         if handle.is_up_to_date:
             return self._sync.feed(handle)
-        self._welcome(handle)
-        wrong = self._sync.feed(handle)
-        if wrong is None:
-            self._welcome(handle)
-        return wrong
+        self._send_up_to_date(handle)
+        problem = self._sync.feed(handle)
+        if problem is None:
+            self._send_up_to_date(handle)
+        return problem
 
-    def _welcome(self, handle: Handle) -> None:
+    def _send_up_to_date(self, handle: Handle) -> None:
         """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
 
         Otherwise clients could read a tree that is hours old from a server that is still catching up.
@@ -332,7 +332,7 @@ class Leader:
         committed = min(self.core.known_committed, handle.committed_limit)
         handle.told_committed = max(handle.told_committed, committed)
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed))
-        self.core.note(f"server {handle.server_id} is in step")
+        self.core.note(f"server {handle.server_id} is in sync")
         self._enrol(handle)
 
     def _enrol(self, handle: Handle) -> None:
@@ -342,7 +342,7 @@ class Leader:
             return
         if core.known_committed > handle.enrol_above:
             handle.is_enrolled = handle.has_vote = True
-            self._pulse.heard(handle.server_id)
+            self._heartbeats.heard(handle.server_id)
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
         elif core.end[0] <= handle.enrol_above:
@@ -355,14 +355,14 @@ class Leader:
         """Whether another segment may be proposed now."""
         return (
             self.phase == ACTIVE
-            and not self._handover.is_under_way
+            and not self._handover.is_in_progress
             and self.broadcast.has_room
             and (not self._discovery.epoch or not self.broadcast.is_epoch_full)
         )
 
     def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
         """Log a segment, and send it to every voter that has been sent all earlier ones."""
-        assert self.phase == ACTIVE and not self._handover.is_under_way, "only an established leader proposes"
+        assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
         if self.is_alone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
             self._is_epoch_asked = True
             self.core.adopt(self.epoch)
@@ -385,17 +385,17 @@ class Leader:
         core = self.core
         decides = core.is_enrolled and core.voters == {core.server_id}
         if self.phase != ACTIVE and decides:
-            self._read_meanwhile()
+            self._serve_read_only()
             return True
         is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end[0]
-        if not self.is_alone and not (decides and is_unseen and not self._handover.is_under_way):
+        if not self.is_alone and not (decides and is_unseen and not self._handover.is_in_progress):
             return False
         self._is_epoch_asked = False
         self.broadcast.clear()
         self.end(reason)
         return True
 
-    def _read_meanwhile(self) -> None:
+    def _serve_read_only(self) -> None:
         """Serve reads although the epoch is not on disk.
 
         No other server can lead, so the reads are current. Learners must wait until the epoch is persisted.
@@ -411,9 +411,9 @@ class Leader:
 
     def _feed(self, handle: Handle) -> None:
         if self._sync is not None:
-            wrong = self._supply(handle)
-            if wrong is not None:
-                self._drop(handle, wrong)
+            problem = self._catch_up(handle)
+            if problem is not None:
+                self._drop(handle, problem)
 
     def _acked(self, handle: Handle, zxid: int) -> str | None:
         assert self._sync is not None, "what is acknowledged was sent"
@@ -421,7 +421,7 @@ class Leader:
         self.broadcast.count(handle)
         self._commit()
         lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
-        return None if lacks_nothing or handle.link not in self._handles else self._supply(handle)
+        return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
 
     def _commit(self) -> None:
         """Commit what a quorum has acknowledged, notify the learners, and continue any handover."""
@@ -436,9 +436,9 @@ class Leader:
                 if not handle.is_enrolled:
                     self._enrol(handle)
         if core.config is not config:
-            self._leave_to_members()
-        if self._handover.is_under_way:
-            self._handover.go_on()
+            self._hand_over_if_not_voter()
+        if self._handover.is_in_progress:
+            self._handover.advance()
 
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect that this role requested."""
@@ -450,7 +450,7 @@ class Leader:
         elif isinstance(effect, Adopt) and self.phase == DISCOVERING:
             self._own_adopted()
 
-    def _leave_to_members(self) -> None:
+    def _hand_over_if_not_voter(self) -> None:
         """Hand over leadership if this server is not a voter in the committed configuration."""
         core = self.core
         if core.pending is None and core.server_id not in core.config.voters and not self.is_alone:
@@ -464,21 +464,21 @@ class Leader:
         if self.is_alone:
             self._check_counter()
             return
-        if core.now_ms >= self._pulse.due_ms:
-            self._pulse.ping()
+        if core.now_ms >= self._heartbeats.due_ms:
+            self._heartbeats.ping()
         self._drop_silent()
         if self.phase == DISCOVERING:
             if not self.only_reads:
                 self._discovery.tick()
             return
-        alive = self._pulse.alive()
+        alive = self._heartbeats.alive()
         if not core.has_quorum(alive):
             core.leave(f"no quorum: of the voters, only {', '.join(map(str, sorted(alive)))} can be reached")
         elif self._is_disk_stuck():
-            core.leave(f"the disk has finished nothing for {core.settings.sync_ms} ms")
+            core.leave(f"the disk has made no progress for {core.settings.sync_ms} ms")
         elif self.phase == SYNCING and self._sync is not None and not self._sync.makes_progress:
             core.leave(f"no quorum adopted epoch {self.epoch}; no progress for {core.settings.init_ms} ms")
-        elif self._handover.is_under_way:
+        elif self._handover.is_in_progress:
             self._handover.tick()
         else:
             self._check_counter()
@@ -493,7 +493,7 @@ class Leader:
         core = self.core
         is_at_rest = core.known_committed == core.end[0] == core.durable[0]
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
-            core.leave(f"the zxids of epoch {self.epoch} run out; a new epoch has to begin")
+            core.leave(f"the zxids of epoch {self.epoch} are exhausted; a new epoch must begin")
 
     def _drop_silent(self) -> None:
         core = self.core
@@ -502,17 +502,17 @@ class Leader:
                 self._drop(handle, f"server {handle.server_id} was silent for {core.settings.sync_ms} ms")
 
     def _ponged(self, handle: Handle, pong: Pong) -> str | None:
-        if not self._pulse.takes(pong.probe):
-            return self._misplaced(handle, pong)
+        if not self._heartbeats.takes(pong.probe):
+            return self._unexpected(handle, pong)
         if handle.has_adopted and handle.has_vote:
-            self._pulse.echoed(handle.server_id, pong.probe)
+            self._heartbeats.echoed(handle.server_id, pong.probe)
         if handle.is_up_to_date:
             self.core.effects.append(Relay(handle.link, handle.server_id, pong))
         return None
 
     def confirm(self) -> int:
         """Ask a quorum to confirm that this server still leads, and return the ticket of that check."""
-        return self._pulse.confirm()
+        return self._heartbeats.confirm()
 
     def hand_over(self) -> None:
         """Stop proposing, and transfer leadership once nothing is in flight."""

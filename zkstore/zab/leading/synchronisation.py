@@ -81,8 +81,8 @@ class Synchronisation:
         zxid, crc = handle.point = point
         own_end = self._end_at_or_before(zxid)
         if own_end is None:
-            self._send_tree(handle, zxid)
-        elif own_end == point and handle.stage == PLACED and self._lacks_much(zxid):
+            self._send_snapshot(handle, zxid)
+        elif own_end == point and handle.stage == PLACED and self._is_far_behind(zxid):
             # The snapshot need not be the newest possible, as long as few txns follow it.
             handle.stage = SNAPSHOT
             recent_zxid = core.known_committed - limits.CATCH_UP_TXNS_MAX // 4
@@ -106,7 +106,7 @@ class Synchronisation:
             core.send(handle.link, Truncate(TRUNCATE, own_end[0]))
         return None
 
-    def _lacks_much(self, zxid: int) -> bool:
+    def _is_far_behind(self, zxid: int) -> bool:
         """Return whether a snapshot would sync a learner at `zxid` faster than the missing txns would.
 
         Only txns of the last committed epoch are counted, because zxids do not reveal the length of earlier epochs.
@@ -157,7 +157,7 @@ class Synchronisation:
         limit = core.end[0] if core.is_voter(handle.server_id) else core.known_committed
         window = core.settings.window_bytes
         if handle.new_leader is None:
-            self._announce(handle)
+            self._send_new_leader(handle)
         while handle.sent[0] < limit and handle.unacked_bytes < window:
             segments = self._next_segments(handle.sent[0])
             if not segments or (segments[0].prev_zxid, segments[0].prev_crc) != handle.sent:
@@ -166,11 +166,11 @@ class Synchronisation:
                 if segment.last_zxid > limit or handle.unacked_bytes >= window:
                     break
                 self._send(handle, segment)
-        if self._raise_committed(handle):
+        if self._advance_committed(handle):
             core.send(handle.link, Commit(COMMIT, handle.told_committed))
         return None
 
-    def _raise_committed(self, handle: Handle) -> bool:
+    def _advance_committed(self, handle: Handle) -> bool:
         """Advance `told_committed` over the committed segments that were sent. Return whether it changed."""
         committed, sent = self._core.known_committed, handle.sent[0]
         if handle.told_committed >= committed or handle.told_committed >= sent:
@@ -186,14 +186,14 @@ class Synchronisation:
         handle.sent = (segment.last_zxid, segment.crc)
         if segment.last_zxid > self.sent_zxid:
             self.sent_zxid = segment.last_zxid
-        self._raise_committed(handle)
+        self._advance_committed(handle)
         handle.send(segment.last_zxid, len(segment.data), self._core.now_ms)
         claims = handle.claims.pop(segment.last_zxid, ())
         self._core.send(handle.link, Propose(PROPOSE, segment.data, handle.told_committed, claims))
         if handle.new_leader is None:
-            self._announce(handle)
+            self._send_new_leader(handle)
 
-    def _announce(self, handle: Handle) -> None:
+    def _send_new_leader(self, handle: Handle) -> None:
         """Send NewLeader after the whole initial history and before the first txn of this epoch."""
         if handle.sent[0] >= self._initial[0]:
             handle.new_leader = handle.sent
@@ -203,10 +203,10 @@ class Synchronisation:
         """Handle a learner whose next segment has been purged from the log."""
         if handle.new_leader is not None:
             return f"server {handle.server_id} fell behind the beginning of the log; it has to join again"
-        self._send_tree(handle, handle.sent[0])
+        self._send_snapshot(handle, handle.sent[0])
         return None
 
-    def _send_tree(self, handle: Handle, zxid: int) -> None:
+    def _send_snapshot(self, handle: Handle, zxid: int) -> None:
         """Send a snapshot to a learner whose log ends at `zxid`, because our log cannot continue from there.
 
         The next segment may be corrupt rather than purged. The newest checkpoint could then be older than the learner's

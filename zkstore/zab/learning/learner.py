@@ -164,7 +164,7 @@ class Learner:
     def end(self) -> None:
         """End the role and its link."""
         if self.link is not None:
-            self.core.hang_up(self.link, "this server does not follow any more")
+            self.core.hang_up(self.link, "this server has stopped following")
             self.link = None
 
     @property
@@ -189,7 +189,7 @@ class Learner:
         if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
             self._hang_up(f"server {self.leader} could not be reached within {self._dial_ms} ms")
         elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
-            self._hang_up(f"server {self.leader} named no epoch within {settings.init_ms} ms")
+            self._hang_up(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
         elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.sync_ms:
             self._hang_up(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
@@ -202,17 +202,17 @@ class Learner:
         if link != self.link or self.stage == DIALLING:
             return  # The message belongs to an earlier link.
         self._heard_ms = self.core.now_ms
-        wrong = self._take(message)
-        if wrong is not None:
-            self.core.note(wrong)
-            self._hang_up(wrong)
+        problem = self._dispatch(message)
+        if problem is not None:
+            self.core.note(problem)
+            self._hang_up(problem)
 
     def brought(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
         if link == self.link and self.stage == RECEIVING:
             self.core.install_all(slices)
 
-    def _take(self, message: LinkMessage) -> str | None:
+    def _dispatch(self, message: LinkMessage) -> str | None:
         """Dispatch a message. Return the reason to close the link, or None."""
         core = self.core
         match message:
@@ -235,7 +235,7 @@ class Learner:
             case Enrol() if self.stage == SERVING and message.epoch == self.epoch:
                 if not core.is_enrolled:
                     if core.is_voter(core.server_id):
-                        core.note(f"this server has a vote from now on: server {self.leader} has brought it in step")
+                        core.note(f"this server has a vote from now on: server {self.leader} has synchronised it")
                     core.adopt(self.epoch, enrols=True)
                 return None
             case Revalidated() | Synced() if self.is_established:
@@ -250,9 +250,9 @@ class Learner:
                 self._hang_up(f"server {self.leader}: {message.reason}")
                 return None
             case _:
-                return self._illegal(message)
+                return self._unexpected(message)
 
-    def _illegal(self, message: LinkMessage) -> str:
+    def _unexpected(self, message: LinkMessage) -> str:
         return f"server {self.leader} sent {message!r:.120}, which is unexpected at stage {self.stage}"
 
     def _reply(self, message: LinkMessage) -> None:
@@ -263,9 +263,9 @@ class Learner:
 
     def _new_epoch(self, message: NewEpoch) -> str | None:
         core = self.core
-        wrong = objections.to_epoch(core, self.leader, message)
-        if wrong is not None:
-            return wrong
+        problem = objections.to_epoch(core, self.leader, message)
+        if problem is not None:
+            return problem
         if core.ensemble_id != message.ensemble_id:
             core.belong(message.ensemble_id)
         self.epoch = message.epoch
@@ -288,7 +288,7 @@ class Learner:
     def _truncate(self, message: Truncate) -> str | None:
         core = self.core
         if message.zxid >= core.end[0] or not core.is_disk_idle:
-            return self._illegal(message)
+            return self._unexpected(message)
         point = objections.point_of_cut(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = CUTTING
@@ -309,22 +309,22 @@ class Learner:
             self.stage = INSTALLING
             core.install(self._arriving, message.sessions)
         else:
-            return self._illegal(message)
+            return self._unexpected(message)
         return None
 
     def _proposed(self, message: Propose) -> str | None:
         core = self.core
         if self.stage not in _FEEDABLE:
-            return self._illegal(message)
+            return self._unexpected(message)
         try:
             segment = segments.decode(message.segment)
         except DamageError as error:
             return f"server {self.leader} sent a segment that is damaged: {error}"
         except FormatTooNewError as error:
             return f"server {self.leader} sent what this server cannot read: {error}"
-        wrong = self._check(segment)
-        if wrong is not None:
-            return wrong
+        problem = self._check(segment)
+        if problem is not None:
+            return problem
         # `Learned` comes first, because it may cause a `SetEnsembleVersion` that must precede the append.
         core.effects.append(Learned(segment, message.claims))
         core.append(segment)
@@ -332,30 +332,30 @@ class Learner:
 
     def _check(self, segment: Segment) -> str | None:
         """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
-        wrong = objections.to_segment(self.core, self.leader, segment)
-        if wrong is not None:
-            return wrong
+        problem = objections.to_segment(self.core, self.leader, segment)
+        if problem is not None:
+            return problem
         epoch = epoch_of(segment.first_zxid)
         if (epoch == self.epoch) != (self.stage >= ADOPTING) or epoch > self.epoch:
             return f"server {self.leader} of epoch {self.epoch} sent zxid {segment.first_zxid:#x} at stage {self.stage}"
         return None
 
     def _new_leader(self, message: NewLeader) -> str | None:
-        wrong = objections.to_new_leader(self.core, self.leader, message)
-        if wrong is None:
+        problem = objections.to_new_leader(self.core, self.leader, message)
+        if problem is None:
             self.stage = ADOPTING
             self.core.adopt(self.epoch)
-        return wrong
+        return problem
 
     # --- broadcast --------------------------------------------------------------------------------
 
     def _up_to_date(self, message: UpToDate) -> str | None:
         self.stage = SERVING
         self._serve_from_zxid = message.committed_zxid
-        wrong = self._committed(message.committed_zxid)
-        if wrong is None:
+        problem = self._committed(message.committed_zxid)
+        if problem is None:
             self._serve()
-        return wrong
+        return problem
 
     def _serve(self) -> None:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
@@ -377,10 +377,10 @@ class Learner:
         return None
 
     def _pinged(self, message: Ping) -> str | None:
-        wrong = self._committed(message.committed_zxid)
-        if wrong is None:
+        problem = self._committed(message.committed_zxid)
+        if problem is None:
             self._reply(Pong(PONG, message.probe, self.core.committed_zxid, ()))
-        return wrong
+        return problem
 
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect that this role requested."""

@@ -38,7 +38,7 @@ def to_segment(core: Core, leader: int, segment: Segment) -> str | None:
     epoch = epoch_of(first)
     follows = first == end[0] + 1 or (epoch > epoch_of(end[0]) and counter_of(first) == 1)
     if not follows or epoch_of(segment.last_zxid) != epoch:
-        return f"server {leader} sent zxids {first:#x} to {segment.last_zxid:#x} after {end[0]:#x}: a hole"
+        return f"server {leader} sent zxids {first:#x} to {segment.last_zxid:#x} after {end[0]:#x}: a gap in the log"
     return None
 
 
@@ -65,7 +65,7 @@ def point_of_cut(core: Core, leader: int, epoch: int, zxid: int) -> Point | None
     else:
         reason = (
             f"leader {leader} of epoch {epoch} wants the log cut back to {zxid:#x}, but all up to"
-            f" {core.known_committed:#x} is committed here{_perhaps_from_before(core)}"
+            f" {core.known_committed:#x} is committed here{_standalone_data_hint(core)}"
         )
     core.stop("I14", zxid, reason)
     return None
@@ -79,16 +79,16 @@ def stops_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
         "I4",
         zxid,
         f"leader {leader} of epoch {epoch} sends a snapshot of {zxid:#x}, but everything"
-        f" up to {core.known_committed:#x} is committed here{_perhaps_from_before(core)}",
+        f" up to {core.known_committed:#x} is committed here{_standalone_data_hint(core)}",
     )
     return True
 
 
-def _perhaps_from_before(core: Core) -> str:
+def _standalone_data_hint(core: Core) -> str:
     """Return the likely cause and the remedy if this server is not enrolled yet, else ""."""
     if core.enrolment != FRESH:
         return ""
     return (
-        " (if this server wrote it while it was alone, the others have begun without it: to keep it, stop them, empty"
+        " (if this server wrote it while standalone, the others have started without it: to keep it, stop them, empty"
         " their data directories, and start this server first; to give it up, empty this one's)"
     )
