@@ -13,9 +13,10 @@ import pytest
 
 from tests import documented
 from tests.exchange.apache_server import require_apache
+from tools.release import manual_tables
 from zkstore import client, manual
 from zkstore.cli.main import COMMANDS
-from zkstore.cli.manual import program, tables
+from zkstore.cli.manual import program
 from zkstore.cli.manual.layout import laid_out
 from zkstore.cli.manual.program import contents, main
 from zkstore.configuration.settings import SETTINGS
@@ -27,7 +28,7 @@ README = Path(__file__).parents[1] / "README.md"
 @pytest.mark.interop
 @pytest.mark.parametrize("topic", manual.TOPICS)
 def test_what_a_page_shows_works_as_it_stands(topic: str, tmp_path: Path) -> None:
-    page = tables.page(topic)
+    page = manual.page(topic)
     if "```sh\n" not in page and "```python\n" not in page:
         assert "```sh" not in page
         return
@@ -61,7 +62,7 @@ def test_the_readme_is_short_and_its_links_lead_to_files() -> None:
 @pytest.mark.parametrize("width", [60, 80, 120])
 @pytest.mark.parametrize("topic", ["configuration", "metrics", "monitoring", "access"])
 def test_a_terminal_shows_every_name_whole(topic: str, width: int) -> None:
-    page = tables.page(topic)
+    page = manual.page(topic)
     shown = re.sub(r"\x1b\[[\d;]*m", "", laid_out(page, width))
     assert max(map(len, shown.splitlines())) <= width
     for name in re.findall(r"`([^`\s|]+)`(?=[ ,.\n])", page):
@@ -97,13 +98,13 @@ def test_a_word_that_is_no_topic_leads_to_its_page(word: str, topic: str, capsys
 )
 def test_the_list_leads_to_each_task_whose_commands_are_run_with_its_page(word: str, topic: str, heading: str) -> None:
     assert word in manual.TOPICS[topic]
-    (section,) = [part for part in tables.page(topic).split("\n## ")[1:] if heading in part.partition("\n")[0]]
+    (section,) = [part for part in manual.page(topic).split("\n## ")[1:] if heading in part.partition("\n")[0]]
     assert re.search("```(sh|python)\n", section)
 
 
 def test_the_list_leads_to_the_meaning_of_every_alarm() -> None:
     rules = (Path(manual.__file__).parents[1] / "admin/metrics/files/alerts.yml").read_text()
-    explained = re.findall(r"^\| (Zkstore\w+) \| \w.+ \| \w.+ \|$", tables.page("monitoring"), re.MULTILINE)
+    explained = re.findall(r"^\| (Zkstore\w+) \| \w.+ \| \w.+ \|$", manual.page("monitoring"), re.MULTILINE)
     assert "alarm" in manual.TOPICS["monitoring"]
     assert explained == re.findall(r"alert: (\w+)", rules) != []
 
@@ -130,6 +131,19 @@ def test_the_source_files_that_a_page_names_are_there(topic: str) -> None:
     assert [path for path in named if not any((root / path).exists() for root in roots)] == []
 
 
+@pytest.mark.parametrize("topic", manual.TOPICS)
+def test_the_generated_tables_of_a_page_are_current(topic: str) -> None:
+    source = manual.source(topic)
+    assert manual_tables.refreshed(source) == source, "run: python -m tools.release.manual_tables"
+    assert "<!--" not in manual.page(topic)
+
+
+def test_a_stale_table_is_replaced_and_the_text_around_it_is_kept() -> None:
+    text = manual_tables.refreshed("before\n\n<!-- generated: settings -->\nstale\n<!-- end -->\n\nafter\n")
+    assert "stale\n" not in text and "| `tickTime` |" in text
+    assert text.startswith("before\n\n<!-- generated: settings -->\n") and text.endswith("<!-- end -->\n\nafter\n")
+
+
 def test_all_files_are_pages_and_all_pages_are_files() -> None:
     files = {path.stem for path in Path(manual.__file__).parent.glob("*.md")}
     assert files == set(manual.TOPICS)
@@ -137,18 +151,18 @@ def test_all_files_are_pages_and_all_pages_are_files() -> None:
 
 @pytest.mark.parametrize("topic", manual.TOPICS)
 def test_pages_that_a_page_refers_to_are_there(topic: str) -> None:
-    for other in re.findall(r"`zkstore manual (\w+)", tables.page(topic)):
+    for other in re.findall(r"`zkstore manual (\w+)", manual.page(topic)):
         assert other in manual.TOPICS
 
 
 def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
-    page = tables.page("configuration")
+    page = manual.page("configuration")
     for setting in SETTINGS:
         assert f"| `{setting.key}` | `{setting.field}` |" in page
 
 
 def test_the_reference_has_every_public_name_of_the_client_and_each_member() -> None:
-    page = tables.page("reference")
+    page = manual.page("reference")
     for name in client.__all__:
         assert re.search(rf"^(##+ {name}$|{name} = )", page, re.MULTILINE)
     for member in (name for name in dir(client.Client) if not name.startswith("_")):
@@ -158,14 +172,14 @@ def test_the_reference_has_every_public_name_of_the_client_and_each_member() -> 
 
 
 def test_the_examples_of_the_reference_are_python() -> None:
-    examples = re.findall(r"^```py\n(.*?)^```", tables.page("reference"), re.MULTILINE | re.DOTALL)
+    examples = re.findall(r"^```py\n(.*?)^```", manual.page("reference"), re.MULTILINE | re.DOTALL)
     assert len(examples) > 100
     for example in examples:
         ast.parse(f"{example.rstrip()}: ..." if re.fullmatch(r"(?s)(async )?def .* -> [^\n:]+\n", example) else example)
 
 
 def test_the_defaults_of_an_ensembles_members_are_told() -> None:
-    rows = dict(re.findall(r"^\| `(\w+)` \| `\w+` \| .* \| (\S*) \|$", tables.page("configuration"), re.MULTILINE))
+    rows = dict(re.findall(r"^\| `(\w+)` \| `\w+` \| .* \| (\S*) \|$", manual.page("configuration"), re.MULTILINE))
     assert (rows["initLimit"], rows["syncLimit"], rows["standaloneEnabled"]) == ("10", "5", "true")
 
 
@@ -182,12 +196,12 @@ def test_an_unknown_topic_suggests_the_nearest(capsys: pytest.CaptureFixture[str
 
 
 def test_a_vertical_line_stays_in_its_cell() -> None:
-    assert tables.table(("a",), [("x|y",)]).splitlines()[-1] == r"| x\|y |"
+    assert manual_tables.table(("a",), [("x|y",)]).splitlines()[-1] == r"| x\|y |"
 
 
 def test_what_looks_like_markup_in_a_cell_is_shown_as_it_is() -> None:
     text = "use RULE:[1:$1](a), <name> or *, and a.*.b.*"
-    assert text in re.sub(r"\x1b\[[\d;]*m", "", laid_out(tables.table(("a",), [(text,)]), 80))
+    assert text in re.sub(r"\x1b\[[\d;]*m", "", laid_out(manual_tables.table(("a",), [(text,)]), 80))
 
 
 def test_the_manual_is_a_command() -> None:
@@ -195,7 +209,7 @@ def test_the_manual_is_a_command() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "zkstore", "manual", "clients"], capture_output=True, text=True, check=True
     )
-    assert done.stdout == tables.page("clients")
+    assert done.stdout == manual.page("clients")
 
 
 @pytest.mark.own_process

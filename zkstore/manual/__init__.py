@@ -1,11 +1,13 @@
-"""The manual: one topic a page, in Markdown, for looking things up. `zkstore manual` shows it.
+"""The manual: one Markdown page for each topic. `zkstore manual` shows them.
 
-Where a page has a line such as `{{settings}}`, the table is made of the code's own when the page is shown, so that it
-cannot drift; `cli/manual/tables.py` makes them.
+Tables between `<!-- generated: NAME -->` and `<!-- end -->` come from the code. Do not edit them; run
+`python -m tools.release.manual_tables`.
 """
 
 from __future__ import annotations
 
+import re
+import shlex
 from importlib import resources
 from typing import Final
 
@@ -30,7 +32,7 @@ PARTS: Final = {
         "access": "who may do what, at each port",
         "proxy": "put nginx, Caddy, HAProxy or a tunnel in front",
         "backup": "make a backup; restore the state of an hour ago; export and import",
-        "monitoring": "check status and probes, set up Prometheus, understand an alarm",
+        "monitoring": "check status and probes, set up Prometheus, understand an alert or alarm",
         "troubleshooting": "when something fails: error messages, their causes, what to do",
         "metrics": "every metric for Prometheus",
         "upgrade": "upgrade or downgrade without a stop; what each release changed",
@@ -43,7 +45,7 @@ PARTS: Final = {
     "How it works": {
         "durability": "what survives a crash or a power cut; the data directory",
         "performance": "speed and memory beside Apache ZooKeeper",
-        "verification": "the simulator, crash tests and other proofs",
+        "verification": "the simulator, crash tests and other fault tests",
         "architecture": "the packages of the source, and the path of a request",
         "hacking": "change the code and run its tests",
     },
@@ -52,7 +54,16 @@ PARTS: Final = {
 
 TOPICS: Final = {topic: summary for pages in PARTS.values() for topic, summary in pages.items()}
 
+_MONITORING_FILES: Final = "admin/metrics/files"
+
 
 def source(topic: str) -> str:
-    """A page as it was written."""
+    """Return the text of a page's file."""
     return resources.files(__name__).joinpath(f"{topic}.md").read_text(encoding="utf-8")
+
+
+def page(topic: str) -> str:
+    """Return a page as `zkstore manual` shows it: without markers, and with the paths of this installation."""
+    text = re.sub(r"\n\n<!-- .* -->", "", source(topic))
+    installed = shlex.quote(str(resources.files("zkstore").joinpath(_MONITORING_FILES)))
+    return text.replace(f"cp zkstore/{_MONITORING_FILES}", f"cp {installed}")

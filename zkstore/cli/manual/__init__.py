@@ -1,4 +1,4 @@
-"""`zkstore manual`: the pages of `zkstore.manual`, with the tables that the code itself provides."""
+"""`zkstore manual`: shows the pages of `zkstore.manual`."""
 
 from zkstore.cli.manual.program import main
 

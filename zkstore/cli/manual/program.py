@@ -1,4 +1,4 @@
-"""The command itself: which page, and how it is shown."""
+"""Finds the requested page, and prints it or shows it in a pager."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import sys
 from typing import Final
 
 from zkstore import manual
-from zkstore.cli.manual import tables
 from zkstore.cli.parsing import Parser
 
 _WIDTH_MAX: Final = 120
@@ -35,7 +34,7 @@ def main(arguments: list[str]) -> int:
     if topic is None:
         text = contents()
     elif topic.lower() in manual.TOPICS:
-        text = tables.page(topic.lower())
+        text = manual.page(topic.lower())
     else:
         print(f"zkstore manual: {_unknown(topic)}", file=sys.stderr)
         return 2
@@ -44,21 +43,21 @@ def main(arguments: list[str]) -> int:
 
 
 def contents() -> str:
-    """The list of pages, with what is in each."""
+    """Return the table of contents, in Markdown."""
     parts = ["# The zkstore manual", "Read a page with `zkstore manual TOPIC`."]
     for heading, pages in manual.PARTS.items():
-        rows = ((f"`{topic}`", summary) for topic, summary in pages.items())
-        parts += [f"## {heading}", tables.table(("topic", "what you find there"), rows)]
+        rows = (f"| `{topic}` | {summary} |" for topic, summary in pages.items())
+        parts += [f"## {heading}", "\n".join(["| topic | what you find there |", "| --- | --- |", *rows])]
     return "\n\n".join(parts) + "\n"
 
 
 def _unknown(word: str) -> str:
-    """What to read instead: the pages whose summary has the word, or one with a name like it, or whose text has it."""
+    """Return the error for an unknown topic. It suggests pages by their summaries, names or text, in this order."""
     wanted = re.compile(rf"(?<!\w){re.escape(word)}", re.IGNORECASE)
     near = (
         [topic for topic, summary in manual.TOPICS.items() if wanted.search(summary)]
         or difflib.get_close_matches(word.lower(), manual.TOPICS, n=1, cutoff=0.75)
-        or [topic for topic in manual.TOPICS if wanted.search(tables.page(topic))]
+        or [topic for topic in manual.TOPICS if wanted.search(manual.page(topic))]
     )
     advice = f"did you mean {' or '.join(near[:3])}?" if near else "`zkstore manual` lists the pages"
     return f"there is no page {word!r}; {advice}"
@@ -68,15 +67,15 @@ def _show(text: str) -> None:
     if not sys.stdout.isatty():
         sys.stdout.write(text)
         return
-    # Only here, because it takes longer to import than everything else of a short command.
+    # Imported late, because rich takes longer to load than the rest of this command.
     from zkstore.cli.manual.layout import laid_out
 
     shown = laid_out(text, min(shutil.get_terminal_size().columns, _WIDTH_MAX))
     if shutil.which(_PAGER[0]) is None:
         sys.stdout.write(shown)
         return
-    # Ctrl-C is for the pager, too, which only drops a search then. If it were killed, the terminal would stay as it had
-    # set it, without showing what is typed.
+    # Ctrl-C also reaches the pager, which only cancels its search. If this process exited and killed the pager, the
+    # terminal would be left without echo.
     before = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         subprocess.run(_PAGER, input=shown.encode(), check=False)

@@ -1,16 +1,21 @@
-"""The tables of the manual that are made of the code's own: a page has `{{NAME}}` where one belongs."""
+"""Writes the manual's generated parts: the tables of settings, metrics, alerts and differences, and the client's reference.
+
+    python -m tools.release.manual_tables
+
+A page marks each part with `<!-- generated: NAME -->` and `<!-- end -->`. Run this after you change one of the sources;
+a test fails while a page is out of date.
+"""
 
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from tools.release.client_reference import reference
 from zkstore import manual
-from zkstore.admin import metrics as metrics_room
-from zkstore.cli.main import COMMANDS
+from zkstore.admin.metrics import FILES
 from zkstore.configuration import settings
 from zkstore.configuration.config import Config
 from zkstore.configuration.ensemble_config import EnsembleConfig
@@ -25,28 +30,33 @@ from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
 from zkstore.server.metrics.metric import Metric
 from zkstore.server.metrics.table import SECTIONS
 
-_PLACE: Final = re.compile(r"^\{\{(.+)\}\}$", re.MULTILINE)
+_GENERATED: Final = re.compile(r"^(<!-- generated: ([^\n]+) -->)$.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
 _MARKUP: Final = re.compile(r"`[^`]*`|[^\s`]*[*<\[][^\s`]*(?<![.,;:])")
 
 
-def page(topic: str) -> str:
-    """A page of the manual, whole."""
-    return _PLACE.sub(lambda place: TABLES[place[1]](), manual.source(topic))
+def refreshed(source: str) -> str:
+    """Return the text of a page with all generated parts brought up to date."""
+    return _GENERATED.sub(lambda part: f"{part[1]}\n\n{_PARTS[part[2]]()}\n\n<!-- end -->", source)
+
+
+def main() -> None:
+    for topic in manual.TOPICS:
+        source = manual.source(topic)
+        if (text := refreshed(source)) != source:
+            path = Path(manual.__file__).with_name(f"{topic}.md")
+            path.write_text(text, encoding="utf-8")
+            print(f"updated {path}")
 
 
 def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table in Markdown; whatever stands in a cell stays in it."""
+    """Return a Markdown table. Cells are escaped, so their text cannot break the layout."""
     lines = [heading, ["---"] * len(heading), *rows]
     return "\n".join(f"| {' | '.join(map(_cell, line))} |" for line in lines)
 
 
 def _cell(text: str) -> str:
-    """A word that Markdown would take for a link, a tag or emphasis becomes code."""
+    """Format as code any word that Markdown would read as a link, a tag or emphasis."""
     return _MARKUP.sub(lambda word: word[0] if "`" in word[0] else f"`{word[0]}`", text).replace("|", "\\|")
-
-
-def _commands() -> str:
-    return table(("command", "what it does"), ((f"`zkstore {name}`", what) for name, (_, what) in COMMANDS.items()))
 
 
 def _settings() -> str:
@@ -86,7 +96,7 @@ def _foreign_settings() -> str:
 
 
 _VERDICTS: Final = {
-    SettingVerdict.REFUSED: "refused, unless it is off",
+    SettingVerdict.REFUSED: "prevents the start, unless its value turns the feature off",
     SettingVerdict.WARNED: "a warning",
     SettingVerdict.PASSED_OVER: "ignored",
 }
@@ -112,24 +122,21 @@ def _with_label(metric: Metric) -> str:
     return f"{metric.name}{{{metric.label}}}" if metric.label else metric.name
 
 
-def _monitoring_files() -> str:
-    return f"```sh\ncp {shlex.quote(str(metrics_room.FILES))}/* .\n```"
+def _alerts() -> str:
+    pattern = r'- alert: (\w+)\n.*?description: "([^"]*)"\s+action: "([^"]*)"'
+    rows = re.findall(pattern, (FILES / "alerts.yml").read_text(), re.DOTALL)
+    return table(("alert", "what it means", "what to do"), rows)
 
 
-def _client_reference() -> str:
-    from zkstore.cli.manual.reference import reference  # It loads the whole client, which no other page needs.
-
-    return reference()
-
-
-TABLES: Final[dict[str, Callable[[], str]]] = {
-    "commands": _commands,
-    "client reference": _client_reference,
+_PARTS: Final[dict[str, Callable[[], str]]] = {
+    "client reference": reference,
     "settings": _settings,
     "foreign settings": _foreign_settings,
     "differences": _differences,
     "differences in configuration": _configuration_differences,
     "metrics": _metrics,
-    "monitoring files": _monitoring_files,
-    "alerts": lambda: table(("alarm", "what it means", "what to do"), metrics_room.alerts()),
+    "alerts": _alerts,
 }
+
+if __name__ == "__main__":
+    main()
