@@ -1,4 +1,4 @@
-"""Writes the manual's generated parts: the tables of settings, metrics, alerts and differences, and the client's reference.
+"""Writes the manual's tables of settings, metrics, alerts and differences, and the client's reference.
 
     python -m tools.release.manual_tables
 
