@@ -156,7 +156,7 @@ def test_a_build_that_fails_says_why_in_one_line_and_leaves_no_old_binary(
 
     assert not installation.build_in_place()
     [line] = capfd.readouterr().err.splitlines()
-    assert line.startswith(f"zkstore will run in Python alone, without its C extension: {why}")
+    assert line.startswith(f"zkstore will run in pure Python, without its C extension: {why}")
     assert not Path(BINARY).exists()
 
 

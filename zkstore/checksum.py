@@ -1,15 +1,15 @@
-"""The one CRC-32 of segments, records, backups and files.
+"""The CRC-32 function for segments, records, backups and files.
 
-A set takes three of them over some 200 bytes, and a start one for every znode. The library `isal` computes it with the
-processor's own instructions, in a quarter of zlib's time; the figure is the same, so files can go from a machine that
-has it to one that does not.
+It is on hot paths: a setData computes three CRCs, and recovery computes one for every znode. The `isal` library uses
+the CPU's own instructions, and is several times faster than zlib. Both give the same result, so files are portable
+between machines with and without it.
 """
 
 from __future__ import annotations
 
 try:
     from isal.isal_zlib import crc32
-except ImportError:  # there are no wheels of it for every kind of processor
+except ImportError:  # isal has no wheels for some CPU architectures.
     from zlib import crc32
 
 __all__ = ["crc32"]

@@ -1,4 +1,4 @@
-"""The two clocks of a running server, in whole milliseconds. The pure rooms are told the time and never read it."""
+"""A server's two clocks, in whole milliseconds. The pure packages are given the time, and never read a clock."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import time
 
 
 def monotonic_ms() -> int:
-    """For timeouts: this clock never goes back, and its zero means nothing."""
+    """Return the time for timeouts. It never goes backwards, and its origin is arbitrary."""
     return time.monotonic_ns() // 1_000_000
 
 
 def wall_ms() -> int:
-    """For what is stored or shown: the time since 1970, which can jump."""
+    """Return the Unix time, for timestamps that are stored or shown. It can jump."""
     return time.time_ns() // 1_000_000

@@ -1,8 +1,7 @@
-"""Kerberos by the GSSAPI library that the system has (MIT's libgssapi_krb5): credentials, and what two sides prove to
-each other with them.
+"""Kerberos credentials and security contexts, through ctypes bindings to MIT's libgssapi_krb5.
 
-Nothing is installed for it, and it is loaded when a client logs in by Kerberos. RFC 2743 has the calls, RFC 2744 their
-form in C; `gss_acquire_cred_from` is MIT's.
+The system's library is loaded on first use, so there is no package to install. RFC 2743 defines the calls, and RFC 2744
+their C bindings. `gss_acquire_cred_from` is an MIT extension.
 """
 
 from __future__ import annotations
@@ -22,15 +21,15 @@ from zkstore import system
 from zkstore.errors import ZkStoreError
 
 UNGUARDED: Final = b"\1\0\0\0"
-"""What SASL says (RFC 4752) for guarding nothing that follows: the server offers it, and the client takes it."""
+"""The SASL message for "no security layer" (RFC 4752). The server offers it, and the client accepts it."""
 
-_OWN_TICKETS: Final = "MEMORY:zkstore"
+_PRIVATE_CCACHE: Final = "MEMORY:zkstore"
 _FAILED: Final = 0xFFFF0000
-"""Bits of a call's outcome that say that it failed; those below tell more about a success."""
+"""The bits of a major status that indicate failure. The lower bits are supplementary information."""
 
 _CONTINUE_NEEDED: Final = 1
-_OF_GSS: Final = 1
-_OF_MECHANISM: Final = 2
+_GSS_CODE: Final = 1
+_MECH_CODE: Final = 2
 _MUTUAL: Final = 2
 _SEQUENCE: Final = 8
 _INTEGRITY: Final = 32
@@ -41,11 +40,11 @@ _SERVICE_NAME: Final = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04"  # 1.2.840.11
 
 
 class GssError(ZkStoreError):
-    """What the library says about a call that failed."""
+    """A GSSAPI call failed. The message comes from the library."""
 
 
 class CredentialUse(IntEnum):
-    """What a credential is for."""
+    """Whether a credential initiates or accepts security contexts."""
 
     INITIATE = 1
     ACCEPT = 2
@@ -72,18 +71,18 @@ class _KeyValueSet(ctypes.Structure):
 
 
 def use_configuration(file: Path) -> None:
-    """Take realms and their servers from this file instead of /etc/krb5.conf."""
+    """Read realms and their KDCs from this file instead of /etc/krb5.conf."""
     os.environ["KRB5_CONFIG"] = str(file)
 
 
 def use_keys(keytab: str, principal: str) -> None:
-    """Have this process be `principal` to others, with tickets of its own. Raises GssError if that cannot be."""
-    Credential(CredentialUse.INITIATE, principal, {"client_keytab": keytab, "ccache": _OWN_TICKETS})
-    os.environ["KRB5CCNAME"] = _OWN_TICKETS
+    """Log this process in as `principal` from a keytab, with a private ticket cache. Raises GssError."""
+    Credential(CredentialUse.INITIATE, principal, {"client_keytab": keytab, "ccache": _PRIVATE_CCACHE})
+    os.environ["KRB5CCNAME"] = _PRIVATE_CCACHE
 
 
 def own_tickets() -> Credential:
-    """Those of the user who runs this process (`kinit`). Raises GssError if there are none."""
+    """Return the credential in the current user's ticket cache (`kinit`). Raises GssError if there is none."""
     return Credential(CredentialUse.INITIATE, None, {})
 
 
@@ -99,12 +98,12 @@ def _library() -> ctypes.CDLL:
 
 
 def _call(function: str, *arguments: Any) -> int:
-    """The outcome of a call, whose first argument takes the mechanism's own. Raises GssError."""
+    """Call a GSSAPI function, supplying its minor status argument, and return the major status. Raises GssError."""
     minor = c_uint32()
     routine: Callable[..., int] = getattr(_library(), function)
     major = routine(byref(minor), *arguments) & 0xFFFFFFFF
     if major & _FAILED:
-        reason = _status(minor.value, _OF_MECHANISM) if minor.value else _status(major, _OF_GSS)
+        reason = _status(minor.value, _MECH_CODE) if minor.value else _status(major, _GSS_CODE)
         raise GssError(reason)
     return major
 
@@ -112,20 +111,20 @@ def _call(function: str, *arguments: Any) -> int:
 def _status(code: int, kind: int) -> str:
     minor, more, text = c_uint32(), c_uint32(), _Buffer()
     _library().gss_display_status(byref(minor), c_uint32(code), kind, byref(_oid(_KRB5)), byref(more), byref(text))
-    return _taken(text).decode("utf-8", "replace")
+    return _take_buffer(text).decode("utf-8", "replace")
 
 
 def _oid(elements: bytes) -> _Oid:
     return _Oid(len(elements), elements)
 
 
-def _given(data: bytes) -> _Buffer:
-    """`data` for a call; the caller keeps it meanwhile."""
+def _input_buffer(data: bytes) -> _Buffer:
+    """Wrap `data` as an input buffer without copying it. The caller must keep `data` alive during the call."""
     return _Buffer(len(data), ctypes.cast(c_char_p(data), c_void_p))
 
 
-def _taken(buffer: _Buffer) -> bytes:
-    """What a call has written, whose memory is given back."""
+def _take_buffer(buffer: _Buffer) -> bytes:
+    """Copy an output buffer, and release its memory."""
     data = ctypes.string_at(buffer.value, buffer.length) if buffer.value else b""
     _library().gss_release_buffer(byref(c_uint32()), byref(buffer))
     return data
@@ -136,7 +135,7 @@ def _release(function: str, handle: c_void_p) -> None:
 
 
 class _Handle:
-    """Something that the library keeps for us until this is collected."""
+    """A library handle that is released when this object is garbage collected."""
 
     __slots__ = ("__weakref__", "pointer")
 
@@ -147,25 +146,25 @@ class _Handle:
 
 def _name(text: str, kind: bytes = _PRINCIPAL_NAME) -> _Handle:
     handle, data = _Handle("gss_release_name"), text.encode()
-    _call("gss_import_name", byref(_given(data)), byref(_oid(kind)), byref(handle.pointer))
+    _call("gss_import_name", byref(_input_buffer(data)), byref(_oid(kind)), byref(handle.pointer))
     return handle
 
 
-def _text_of(name: _Handle) -> str:
+def _display_name(name: _Handle) -> str:
     written = _Buffer()
     _call("gss_display_name", name.pointer, byref(written), None)
-    return _taken(written).decode("utf-8", "replace")
+    return _take_buffer(written).decode("utf-8", "replace")
 
 
 class Credential:
-    """Proof of a principal, from a file of keys (keytab) or of tickets (ccache). Raises GssError if there is none.
+    """A principal's credential, from a keytab or a ticket cache (ccache). Raises GssError if there is none.
 
     Attributes:
-        principal: in full, with its realm.
+        principal: the full name, including the realm.
     """
 
     def __init__(self, usage: CredentialUse, principal: str | None, store: Mapping[str, str]) -> None:
-        """`store` says where it lies, such as {"keytab": "/etc/zk.keytab"}; else it is where the system has it."""
+        """`store` locates the credential, such as {"keytab": "/etc/zk.keytab"}. If empty, the defaults apply."""
         name = None if principal is None else _name(principal)
         mechanisms = _OidSet(1, ctypes.pointer(_oid(_KRB5)))
         pairs = (_KeyValue * len(store))(*(_KeyValue(key.encode(), os.fsencode(value)) for key, value in store.items()))
@@ -183,14 +182,14 @@ class Credential:
         )
         own_name = _Handle("gss_release_name")
         _call("gss_inquire_cred", self.handle.pointer, byref(own_name.pointer), None, None, None)
-        self.principal = _text_of(own_name)
+        self.principal = _display_name(own_name)
 
 
 class _Context:
-    """What two sides prove to each other, token by token.
+    """A security context, which both sides establish by exchanging tokens.
 
     Attributes:
-        is_complete: both have proved themselves.
+        is_complete: both sides have authenticated.
     """
 
     def __init__(self, credential: Credential) -> None:
@@ -199,36 +198,36 @@ class _Context:
         self.is_complete = False
 
     def wrap(self, message: bytes) -> bytes:
-        """Guard a message against changes; it is not encrypted."""
+        """Add integrity protection to a message, without encrypting it."""
         written = _Buffer()
-        given = byref(_given(message))
+        given = byref(_input_buffer(message))
         _call("gss_wrap", self._handle.pointer, c_int(0), c_uint32(0), given, None, byref(written))
-        return _taken(written)
+        return _take_buffer(written)
 
     def unwrap(self, token: bytes) -> bytes:
-        """The message that the other side has wrapped."""
+        """Verify and return a message that the other side has wrapped."""
         written = _Buffer()
-        _call("gss_unwrap", self._handle.pointer, byref(_given(token)), byref(written), None, None)
-        return _taken(written)
+        _call("gss_unwrap", self._handle.pointer, byref(_input_buffer(token)), byref(written), None, None)
+        return _take_buffer(written)
 
 
 class AcceptingContext(_Context):
-    """The side that is asked.
+    """The server's side of a security context.
 
     Attributes:
-        initiator: the other side's principal, once it is proved.
+        initiator: the client's principal, once it has authenticated.
     """
 
     initiator = ""
 
     def step(self, token: bytes) -> bytes:
-        """What to answer to the other side's token."""
+        """Process the client's token, and return the token to send back."""
         answer, name = _Buffer(), _Handle("gss_release_name")
         outcome = _call(
             "gss_accept_sec_context",
             byref(self._handle.pointer),
             self._credential.handle.pointer,
-            byref(_given(token)),
+            byref(_input_buffer(token)),
             None,
             byref(name.pointer),
             None,
@@ -237,23 +236,23 @@ class AcceptingContext(_Context):
             None,
             None,
         )
-        reply = _taken(answer)
+        reply = _take_buffer(answer)
         self.is_complete = not outcome & _CONTINUE_NEEDED
         if self.is_complete:
-            self.initiator = _text_of(name)
+            self.initiator = _display_name(name)
         return reply
 
 
 class InitiatingContext(_Context):
-    """The side that asks; a step may ask the realm's servers for a ticket, and wait for them."""
+    """The client's side of a security context. A step may block while it requests a ticket from the KDC."""
 
     def __init__(self, credential: Credential, target: str) -> None:
-        """`target` is the other side's principal, or SERVICE@HOST, of which the system's configuration makes one."""
+        """`target` is the server's principal, or SERVICE@HOST, which the Kerberos configuration maps to one."""
         super().__init__(credential)
         self._target = _name(target, _PRINCIPAL_NAME if "/" in target else _SERVICE_NAME)
 
     def step(self, token: bytes) -> bytes:
-        """What to say next, after the other side's token; begins with none."""
+        """Process the server's token, and return the next token to send. The first call passes an empty token."""
         output = _Buffer()
         outcome = _call(
             "gss_init_sec_context",
@@ -264,11 +263,11 @@ class InitiatingContext(_Context):
             c_uint32(_MUTUAL | _SEQUENCE | _INTEGRITY),
             c_uint32(0),
             None,
-            byref(_given(token)) if token else None,
+            byref(_input_buffer(token)) if token else None,
             None,
             byref(output),
             None,
             None,
         )
         self.is_complete = not outcome & _CONTINUE_NEEDED
-        return _taken(output)
+        return _take_buffer(output)

@@ -1,9 +1,9 @@
-"""The build backend: setuptools, with a check for lmdb before it and the optional C extension (`quick`) beside it.
+"""The build backend: wraps setuptools, checks that lmdb is installable, and builds the optional C extension.
 
-setuptools makes the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this machine.
+setuptools builds the pure wheel. If the extension compiles, it is added, and the wheel is tagged for this platform.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
 
-It must import only the standard library and `system`, because pip runs it before any dependency is installed.
+This module may import only the standard library and `system`, because pip runs it before any dependency is installed.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _FLAGS: Final = ("-O2", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
-_REMEDY: Final = """\
+_LMDB_ADVICE: Final = """\
 lmdb has wheels for Python 3.11 to 3.14 with glibc or on macOS, and with the GIL.
 Use one of those, or install the tools that compile lmdb:
     Debian, Ubuntu:  apt install gcc libc6-dev patch python3-dev
@@ -42,7 +42,7 @@ Use one of those, or install the tools that compile lmdb:
 
 
 def explain(error: BaseException) -> str | None:
-    """What to tell the user if `error` came from importing lmdb, else None.
+    """Return advice for the user if `error` came from importing lmdb, else None.
 
     Without its C module, lmdb tries to compile one during the import, so the error can be of any class.
     """
@@ -51,7 +51,7 @@ def explain(error: BaseException) -> str | None:
     if not is_absent and not any(frame.f_locals.get("__name__") == "lmdb" for frame in frames):
         return None
     return (
-        f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{_REMEDY}\n"
+        f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{_LMDB_ADVICE}\n"
         f"Then run: python3 -m pip --python {sys.executable} install --force-reinstall 'lmdb>=3,<4'"
     )
 
@@ -68,13 +68,13 @@ def check_lmdb_can_be_installed() -> None:
         python = f"Python {sys.version_info[0]}.{sys.version_info[1]}{kind}"
         raise SystemExit(
             f"zkstore needs the package lmdb, which has no wheel for {python}.\n"
-            f"pip cannot compile it here, because this machine lacks {', '.join(missing)}.\n{_REMEDY}\n"
+            f"pip cannot compile it here, because this machine lacks {', '.join(missing)}.\n{_LMDB_ADVICE}\n"
             f"If you do have a wheel of lmdb for this Python, set {_SKIP}=1 and install again."
         )
 
 
 def _compiler() -> list[str]:
-    """The command in CC; else the one that Python was built with, or a usual one if this machine lacks that."""
+    """Return the compiler command: CC if set, else the one that built Python, else a common one that is installed."""
     usual = [shlex.split(sysconfig.get_config_var("CC") or "cc"), ["cc"], ["gcc"], ["clang"]]
     return shlex.split(os.environ.get("CC", "")) or next((each for each in usual if shutil.which(each[0])), usual[0])
 
@@ -89,7 +89,7 @@ def _binary() -> Path:
 
 
 def compile_extension(scratch: Path) -> bytes | None:
-    """The extension for this Python, made in `scratch`. None where it cannot be built; one line on stderr says why."""
+    """Compile the extension in `scratch` and return it. On failure, print the reason to stderr and return None."""
     try:
         if not system.can_have_extension():
             why = "it needs Linux, and CPython with the GIL"
@@ -98,17 +98,20 @@ def compile_extension(scratch: Path) -> bytes | None:
         else:
             return _compile(scratch)
     except subprocess.CalledProcessError as error:
-        said = next((line for line in error.stdout.splitlines() if "error" in line), f"exit code {error.returncode}")
-        why = f"{error.cmd[0]} failed ({said}); {_GET_COMPILER}"
-    except (OSError, ValueError) as error:  # ValueError is for an open quote in CC or the flags.
+        first_error = next(
+            (line for line in error.stdout.splitlines() if "error" in line), f"exit code {error.returncode}"
+        )
+        why = f"{error.cmd[0]} failed ({first_error}); {_GET_COMPILER}"
+    except (OSError, ValueError) as error:  # ValueError means an unclosed quote in CC or the flags.
         why = f"the compiler cannot be run ({error}); {_GET_COMPILER}"
-    sys.stderr.write(f"zkstore will run in Python alone, without its C extension: {why}\n")
+    sys.stderr.write(f"zkstore will run in pure Python, without its C extension: {why}\n")
     return None
 
 
 def _compile(scratch: Path) -> bytes:
     sources = sorted(_QUICK.glob("[!.]*.[ch]"))
-    crc = zlib.crc32(b"".join(path.read_bytes() for path in sources))  # `quick` computes the same, and compares.
+    # The loader computes the same CRC, to detect a stale build.
+    crc = zlib.crc32(b"".join(path.read_bytes() for path in sources))
     headers = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
     command = [*_compiler(), *_FLAGS, f"-DSOURCE_CRC={crc}u", *headers, *shlex.split(os.environ.get("CFLAGS", ""))]
 
@@ -126,7 +129,7 @@ def _compile(scratch: Path) -> bytes:
 def build_wheel(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
-    """The hook of PEP 517. The wheel is for this machine if the extension compiles, else pure, as with CC=false."""
+    """Build a wheel (PEP 517). It is platform-specific if the extension compiles, and pure otherwise (CC=false)."""
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor() as pool:
         scratch = Path(name)
         compiling = pool.submit(compile_extension, scratch)
@@ -141,7 +144,7 @@ def build_wheel(
 
 
 def _with_extension(pure: Path, binary: bytes) -> Path:
-    """A copy of the wheel `pure` that has the extension, and the tags of this Python and this machine."""
+    """Return a copy of the wheel `pure` with the extension added, tagged for this Python and platform."""
     python = f"cp{sys.version_info[0]}{sys.version_info[1]}"
     tag = f"{python}-{python}{sys.abiflags}-{_platform()}"
     wheel = pure.with_name(pure.name.replace("py3-none-any", tag))
@@ -162,7 +165,7 @@ def _with_extension(pure: Path, binary: bytes) -> Path:
 
 
 def _platform() -> str:
-    """As pip names it. The system names the kernel's processor, even to a Python of 32 bits."""
+    """Return pip's platform tag. sysconfig reports the kernel's architecture, even for a 32-bit Python."""
     name = sysconfig.get_platform().replace("-", "_").replace(".", "_")
     return name if sys.maxsize > 1 << 32 else name.replace("x86_64", "i686").replace("aarch64", "armv7l")
 
@@ -170,14 +173,14 @@ def _platform() -> str:
 def build_editable(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
-    """The hook of PEP 660. The extension lies beside its sources then."""
+    """Build an editable wheel (PEP 660). The extension is built next to its sources."""
     build_in_place()
     return str(_setuptools().build_editable(wheel_directory, config_settings, metadata_directory))
 
 
 def build_in_place() -> bool:
-    """Replace the extension in a checkout, and say whether there is one now."""
-    _binary().unlink(missing_ok=True)  # A running server keeps the old file; writing into that would crash it.
+    """Rebuild the extension in a checkout, and return whether that succeeded."""
+    _binary().unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
     with tempfile.TemporaryDirectory() as scratch:
         binary = compile_extension(Path(scratch))
     if binary is not None:
@@ -192,7 +195,10 @@ def _setuptools() -> Any:
 
 
 def __getattr__(hook: str) -> Any:
-    """The other hooks. An installer asks for the metadata before it turns to the dependencies."""
+    """Delegate the other hooks to setuptools.
+
+    An installer requests the metadata before it installs dependencies, so that hook runs the lmdb check.
+    """
     if not hook.startswith(("build_", "get_requires_for_build_", "prepare_metadata_for_build_")):
         raise AttributeError(hook)
     if hook.startswith("prepare_metadata"):

@@ -1,7 +1,7 @@
-"""What was measured, in bounded space: count, sum and extremes since the start, and quantiles of the last minutes.
+"""A summary metric in bounded space: count, sum, min and max since the start, and quantiles of the last minutes.
 
-Values fall into buckets whose width grows with them: 32 to each doubling. So a quantile is at most 3 % below the true
-one, and whole numbers up to 64 are exact. There is no clock here: the reader of the quantiles passes the time.
+Values are counted in exponential buckets, 32 per doubling. So a quantile is at most 3 % too low, and integers up to 64
+are exact. This module reads no clock: the caller of `quantiles` passes the time.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from math import nan
 from typing import Final
 
 QUANTILES: Final = (0.5, 0.9, 0.95, 0.99)
-"""Those that are shown: all that any release of ZooKeeper shows."""
+"""The exported quantiles: all that any ZooKeeper release exports."""
 
-_STEPS: Final = 1024  # of the smallest bucket, in one: a power of two, so that whole numbers begin a bucket
-_BITS: Final = 5  # of a value that tell its bucket, below its highest
+_STEPS: Final = 1024  # The smallest bucket is 1/1024 wide. A power of two makes integers start a bucket.
+_BITS: Final = 5  # This many bits after a value's highest bit select its bucket.
 _WINDOW_MS: Final = 300_000
 _NEW_MAX: Final = 64
 
 
 class Summary:
-    """Durations in ms, sizes or counts, as ZooKeeper's summaries show them.
+    """Summarises durations in ms, sizes or counts, like ZooKeeper's summaries.
 
-    Most values are the same few, so they are first counted as they are, and sorted in when there are many, or when they
-    are read.
+    Most values repeat, so `add` only counts each distinct value. They are moved into the buckets once there are many,
+    or when the summary is read.
     """
 
     __slots__ = ("_before", "_count", "_max", "_min", "_new", "_recent", "_since_ms", "_sum")
@@ -33,17 +33,17 @@ class Summary:
         self.reset()
 
     def add(self, value: float, times: int = 1) -> None:
-        """Count a value, which is not negative, so many times."""
+        """Record a non-negative value `times` times."""
         new = self._new
         if value in new:
             new[value] += times
             return
         new[value] = times
         if len(new) > _NEW_MAX:
-            self._sort_in()
+            self._flush()
 
     def reset(self) -> None:
-        """Forget all values."""
+        """Discard all values."""
         self._count = 0
         self._sum = self._min = self._max = 0.0
         self._new: dict[float, int] = {}
@@ -52,31 +52,31 @@ class Summary:
 
     @property
     def count(self) -> int:
-        """Of all values since the start or `reset`; so are the next three."""
-        self._sort_in()
+        """The number of values. Like `sum`, `min` and `max`, it covers the time since the start or `reset`."""
+        self._flush()
         return self._count
 
     @property
     def sum(self) -> float:
-        """0 of nothing, as the least and the greatest."""
-        self._sort_in()
+        """The sum of the values. Like `min` and `max`, it is 0 if there are none."""
+        self._flush()
         return self._sum
 
     @property
     def min(self) -> float:
-        """The least value."""
-        self._sort_in()
+        """The smallest value."""
+        self._flush()
         return self._min
 
     @property
     def max(self) -> float:
-        """The greatest value."""
-        self._sort_in()
+        """The largest value."""
+        self._flush()
         return self._max
 
     def quantiles(self, now_ms: int, shares: Sequence[float] = QUANTILES) -> tuple[float, ...]:
-        """Those of the last five to ten minutes, or since the last look if that is longer ago; NaN of nothing."""
-        self._sort_in()
+        """Return quantiles of the last five to ten minutes, or since the last call if that is longer. NaN if empty."""
+        self._flush()
         if not self._recent and not self._before:
             return (nan,) * len(shares)
         if now_ms - self._since_ms >= _WINDOW_MS:
@@ -88,7 +88,7 @@ class Summary:
         total = sum(buckets.values())
         return tuple(_value_at(ordered, share * total) for share in shares)
 
-    def _sort_in(self) -> None:
+    def _flush(self) -> None:
         if not self._new:
             return
         least, greatest = min(self._new), max(self._new)
@@ -106,7 +106,7 @@ class Summary:
 
 
 def _value_at(ordered: list[tuple[int, int]], rank: float) -> float:
-    """The value that `rank` values do not exceed."""
+    """Return the value at `rank` in ascending order."""
     for bucket, times in ordered:
         rank -= times
         if rank <= 0:

@@ -1,7 +1,8 @@
-"""All that differs between Linux and macOS, and between builds of Python. No other module names any of it.
+"""Everything that differs between Linux and macOS, or between Python builds. No other module depends on these.
 
-Python has a name in `os`, `select` or `socket` only if the machine that built it had: conda-forge's lacks some even on
-Linux. So this module asks whether a name exists, and asks for the platform only where a name cannot tell.
+`os`, `select` and `socket` only have the names that were available on the machine that built Python, and conda-forge's
+build lacks some even on Linux. So this module tests for features, and checks the platform only where that is not
+enough.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
 
-if sys.platform != "win32":  # The client imports this module there, too, and needs none of these.
+if sys.platform != "win32":  # The client imports this module on Windows too, and needs none of these.
     import fcntl
     import resource
     import termios
@@ -38,46 +39,46 @@ def _is_linux() -> bool:
 READABLE: Final = 1  # EPOLLIN
 WRITABLE: Final = 4  # EPOLLOUT
 
-_ONE: Final = (1).to_bytes(8, sys.byteorder)  # as an eventfd takes it
+_ONE: Final = (1).to_bytes(8, sys.byteorder)  # The 8-byte counter value that an eventfd expects.
 _CLEAR_BYTES: Final = 256
 
 
 class Poller(Protocol):
-    """A set of descriptors to wait for, with the methods of epoll. It is readable itself while one of them is ready."""
+    """A set of descriptors to wait for, with epoll's interface. It is itself readable while one of them is ready."""
 
     @property
     def closed(self) -> bool:
         """Whether `close` was called."""
 
     def fileno(self) -> int:
-        """The poller's own descriptor."""
+        """Return the poller's own descriptor."""
 
     def register(self, descriptor: int, events: int, /) -> None:
         """Add a descriptor; `events` is `READABLE`, `WRITABLE`, both or 0."""
 
     def modify(self, descriptor: int, events: int, /) -> None:
-        """Wait for other events of a descriptor."""
+        """Change the events to wait for on a descriptor."""
 
     def unregister(self, descriptor: int, /) -> None:
         """Remove a descriptor."""
 
     def poll(self, timeout_s: float, events_max: int = ..., /) -> list[tuple[int, int]]:
-        """The descriptors that are ready, each once, with its events."""
+        """Return each ready descriptor once, with its events."""
 
     def close(self) -> None:
         """Close the poller's own descriptor."""
 
 
 def new_poller() -> Poller:
-    """epoll itself where there is one: a wrapper would slow down every request."""
+    """Return a new poller. Where epoll exists it is used directly, because a wrapper would slow every request."""
     poller: Poller = getattr(select, "epoll", _SelectorPoller)()
     return poller
 
 
 class _SelectorPoller:
-    """A `Poller` on Python's default selector, which is kqueue on macOS.
+    """A `Poller` based on Python's default selector, which is kqueue on macOS.
 
-    Unlike epoll, it does not report that a connection is lost while nothing is asked of its descriptor.
+    Unlike epoll, it does not report a lost connection while no events are requested for its descriptor.
     """
 
     def __init__(self) -> None:
@@ -91,7 +92,7 @@ class _SelectorPoller:
         self.unregister(descriptor)
         reads = selectors.EVENT_READ if events & READABLE else 0
         writes = selectors.EVENT_WRITE if events & WRITABLE else 0
-        if reads or writes:  # A selector refuses to wait for nothing.
+        if reads or writes:  # A selector rejects an empty event mask.
             self._selector.register(descriptor, reads | writes)
 
     modify = register
@@ -102,11 +103,11 @@ class _SelectorPoller:
 
     def poll(self, timeout_s: float, events_max: int = -1, /) -> list[tuple[int, int]]:
         ready: dict[int, int] = {}
-        for key, events in self._selector.select(timeout_s):  # kqueue reports reading and writing apart.
+        for key, events in self._selector.select(timeout_s):  # kqueue reports reading and writing separately.
             reads = READABLE if events & selectors.EVENT_READ else 0
             writes = WRITABLE if events & selectors.EVENT_WRITE else 0
             ready[key.fd] = ready.get(key.fd, 0) | reads | writes
-        # All of them, whatever `events_max` says: the same ones would be left out each time.
+        # Ignore `events_max`, which would starve the same descriptors each time.
         return list(ready.items())
 
     def close(self) -> None:
@@ -133,7 +134,7 @@ class Wakeup:
             return
 
     def clear(self) -> None:
-        """Forget all earlier calls of `set`."""
+        """Make the descriptor unreadable again."""
         try:
             while len(os.read(self.descriptor, _CLEAR_BYTES)) == _CLEAR_BYTES:
                 pass
@@ -149,10 +150,10 @@ class Wakeup:
 # --- files --------------------------------------------------------------------------------------
 
 UNSUPPORTED_CODES: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP})
-"""Answers of a file system that does not know a call. The last two are one number on Linux, and two on macOS."""
+"""The errors with which a file system rejects an unsupported call. The last two are equal on Linux, but not macOS."""
 
 DAMAGE_CODES: Final = frozenset(getattr(errno, name) for name in ("EUCLEAN", "EREMOTEIO") if hasattr(errno, name))
-"""Answers by which only Linux says that a disk has lost something."""
+"""Linux-only errors that indicate lost or corrupt data on a disk."""
 
 _RANGE_WRITE: Final = 2  # SYNC_FILE_RANGE_WRITE
 _RANGE_WRITE_AND_WAIT: Final = 7  # with _WAIT_BEFORE and _WAIT_AFTER
@@ -163,7 +164,7 @@ _DESCRIPTORS: Final = Path("/dev/fd")
 
 
 def sync_data(descriptor: int) -> None:
-    """A file's content and length survive a loss of power. Raises OSError."""
+    """Make a file's content and length durable across a power loss. Raises OSError."""
     if (fdatasync := getattr(os, "fdatasync", None)) is not None and not hasattr(fcntl, "F_FULLFSYNC"):
         fdatasync(descriptor)
     else:
@@ -171,7 +172,7 @@ def sync_data(descriptor: int) -> None:
 
 
 def sync_all(descriptor: int) -> None:
-    """A file, or the names in a directory, survive a loss of power. Raises OSError."""
+    """Make a file, or a directory's entries, durable across a power loss. Raises OSError."""
     if (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:  # On macOS, fsync stops at the disk's cache.
         try:
             fcntl.fcntl(descriptor, full_sync)
@@ -183,18 +184,18 @@ def sync_all(descriptor: int) -> None:
 
 
 def begin_writeback(descriptor: int) -> None:
-    """Have the disk begin with what was written so far, if the system can. Raises OSError."""
+    """Start writing the file's dirty pages to disk, if the system supports that. Raises OSError."""
     _sync_file_range(descriptor, 0, 0, _RANGE_WRITE)
 
 
 def write_back(descriptor: int, at: int, length: int) -> bool:
-    """Send a part of a file to the disk, and wait for it; False if the system cannot. Raises OSError.
+    """Write a range of a file to disk and wait for it. Return False if that is unsupported. Raises OSError.
 
-    The file has to be open for reading and writing. Only `sync_data` makes the part survive a loss of power.
+    The file must be open for reading and writing. Only `sync_data` makes the range durable.
     """
     if not _is_on_overlayfs(descriptor):
         return _sync_file_range(descriptor, at, length, _RANGE_WRITE_AND_WAIT)
-    # There sync_file_range succeeds and does nothing. A mapping reaches the real file.
+    # On overlayfs, sync_file_range succeeds without doing anything. msync on a mapping reaches the real file.
     import ctypes
 
     begin, end = at - at % mmap.PAGESIZE, min(at + length, os.fstat(descriptor).st_size)
@@ -202,7 +203,7 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
         mapping = mmap.mmap(descriptor, end - begin, offset=begin)
     except OSError:
         return False
-    with mapping:  # Its own method `flush` would hold the GIL while the disk works.
+    with mapping:  # `mmap.flush` would hold the GIL during the write.
         address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
         return _call("msync", ctypes.c_void_p(address), ctypes.c_size_t(len(mapping)), _MS_SYNC)
 
@@ -220,12 +221,12 @@ def _is_on_overlayfs(descriptor: int) -> bool:
         return False
     import ctypes
 
-    fields = (ctypes.c_long * 32)()  # more than struct statfs has; the first is the type
+    fields = (ctypes.c_long * 32)()  # Larger than struct statfs. The first field is the type.
     return not fstatfs(descriptor, fields) and bool(fields[0] == _OVERLAYFS)
 
 
 def _call(name: str, *arguments: object) -> bool:
-    """Call the C library. False if it, or the file system, does not know the function. Raises OSError."""
+    """Call a C library function. Return False if the library or the file system lacks it. Raises OSError."""
     import ctypes
 
     if (function := _c_function(name)) is None:
@@ -240,7 +241,7 @@ def _call(name: str, *arguments: object) -> bool:
 @cache
 def _c_function(name: str) -> Callable[..., int] | None:
     try:
-        import ctypes  # Takes some milliseconds, which a start need not wait for.
+        import ctypes  # Imported lazily, to keep startup fast.
 
         return ctypes.CDLL(None, use_errno=True)[name]
     except (AttributeError, ImportError, OSError):
@@ -248,7 +249,7 @@ def _c_function(name: str) -> Callable[..., int] | None:
 
 
 def open_direct(path: Path) -> int | None:
-    """A descriptor that writes past the page cache; None where the system or the file system has no such thing."""
+    """Open a file for writes that bypass the page cache. Return None if the system or file system cannot."""
     if (direct := getattr(os, "O_DIRECT", None)) is not None:
         with suppress(OSError):
             return os.open(path, os.O_WRONLY | os.O_CLOEXEC | direct)
@@ -256,7 +257,7 @@ def open_direct(path: Path) -> int | None:
 
 
 def is_descriptor_link(path: Path) -> bool:
-    """Whether `path` stands for something that this process has open, as /dev/stdout does."""
+    """Return whether `path` refers to one of this process's open descriptors, as /dev/stdout does."""
     if not path.is_symlink():
         return path.parent == _DESCRIPTORS
     return any((path.parent / path.readlink()).is_relative_to(folder) for folder in (PROCESSES, _DESCRIPTORS))
@@ -264,12 +265,12 @@ def is_descriptor_link(path: Path) -> bool:
 
 @contextmanager
 def secret_file(content: bytes) -> Iterator[str]:
-    """The path of a file that only this user can read, for the length of the block. Raises OSError.
+    """Yield the path of a temporary file that only this user can read. Raises OSError.
 
-    On Linux the file is in memory and has no name. macOS has no such file: its /dev/fd would share one offset among
-    all who open it, and OpenSSL opens a key's file twice.
+    On Linux the file is anonymous and in memory. That does not work on macOS, where all users of a /dev/fd path share
+    one offset, and OpenSSL opens a key file twice.
     """
-    import tempfile  # Takes some milliseconds, which most commands need not wait for.
+    import tempfile  # Imported lazily, because most commands do not need it.
 
     folder = _SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None
     is_named = not (OWN_PROCESS / "fd").is_dir()
@@ -292,41 +293,41 @@ _STATE_AND_SILENCE: Final = struct.Struct("=B51xI")
 """linux/tcp.h, struct tcp_info: tcpi_state, and tcpi_last_data_recv in milliseconds."""
 _SO_NWRITE: Final = 0x1024  # macOS, sys/socket.h
 _LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25, "TCP_RTO_MAX_MS": 44}
-"""linux/tcp.h. conda-forge's Python lacks the first name. The second is of Linux 6.15, and no Python has it yet."""
+"""From linux/tcp.h. conda-forge's Python lacks the first name. The second is new in Linux 6.15, and not in Python."""
 
 _stopped_listeners: Final[weakref.WeakKeyDictionary[socket.socket, Any]] = weakref.WeakKeyDictionary()
 
 
 def keep_alive(connected: socket.socket, *, idle_s: int, interval_s: int, probes: int) -> None:
-    """Have the system ask a silent peer whether it is there, and break the connection if it is not."""
+    """Enable TCP keepalive, so that the kernel closes the connection if the peer is gone."""
     _set_tcp_option(connected, "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE", idle_s)
     _set_tcp_option(connected, "TCP_KEEPINTVL", interval_s)
     _set_tcp_option(connected, "TCP_KEEPCNT", probes)
-    with suppress(OSError):  # It is lost already.
+    with suppress(OSError):  # The connection is already lost.
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 def limit_unsent(connected: socket.socket, size_bytes: int) -> None:
-    """Have the system take no more while so much waits to be sent."""
+    """Make the socket unwritable while this many bytes are waiting to be sent."""
     _set_tcp_option(connected, "TCP_NOTSENT_LOWAT", size_bytes)
 
 
 def limit_retransmission(connected: socket.socket, *, pause_ms: int, timeout_ms: int) -> None:
-    """Send lost data again after at most `pause_ms`, and break the connection after `timeout_ms`. Only Linux can."""
+    """Retransmit after at most `pause_ms`, and drop the connection after `timeout_ms`. Linux only."""
     _set_tcp_option(connected, "TCP_RTO_MAX_MS", pause_ms)
     _set_tcp_option(connected, "TCP_USER_TIMEOUT", timeout_ms)
 
 
 def _set_tcp_option(connected: socket.socket, name: str, value: int) -> None:
     if (option := getattr(socket, name, _LINUX_OPTIONS.get(name) if _is_linux() else None)) is not None:
-        with suppress(OSError):  # An older kernel, or a socket that is lost already.
+        with suppress(OSError):  # The kernel is too old, or the connection is already lost.
             connected.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 def tcp_status(connected: socket.socket) -> tuple[bool, int]:
-    """Whether both sides are open, and for how many milliseconds nothing has come. (True, 0) if that is unknown."""
+    """Return whether the connection is established, and the ms since data last arrived. (True, 0) if unknown."""
     if (option := getattr(socket, "TCP_INFO", None)) is not None and _is_linux():
-        with suppress(OSError):  # A socket of another family: its other end cannot vanish without a word.
+        with suppress(OSError):  # Not a TCP socket, so its peer cannot vanish unnoticed.
             info = connected.getsockopt(socket.IPPROTO_TCP, option, _STATE_AND_SILENCE.size)
             state, silence_ms = _STATE_AND_SILENCE.unpack(info)
             return state == _ESTABLISHED, silence_ms
@@ -334,7 +335,7 @@ def tcp_status(connected: socket.socket) -> tuple[bool, int]:
 
 
 def unacknowledged_bytes(connected: socket.socket) -> int:
-    """How much of what was sent has not arrived; 0 if that is unknown."""
+    """Return how many sent bytes the peer has not acknowledged, or 0 if that is unknown."""
     with suppress(AttributeError, OSError):  # macOS has this call for terminals only.
         return int.from_bytes(fcntl.ioctl(connected, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     with suppress(OSError):
@@ -343,10 +344,10 @@ def unacknowledged_bytes(connected: socket.socket) -> int:
 
 
 def stop_listening(listening: socket.socket) -> None:
-    """Free a listener's address until `listen_again`. Its descriptor stays, but a poller may forget it."""
+    """Release a listener's address until `listen_again`. The descriptor stays valid, but a poller may drop it."""
     try:
-        listening.shutdown(socket.SHUT_RDWR)  # On Linux it keeps an address that it was given.
-    except OSError:  # macOS shuts down only connections, so a socket without an address takes this one's place.
+        listening.shutdown(socket.SHUT_RDWR)  # On Linux, the socket remembers an explicitly bound address.
+    except OSError:  # macOS can only shut down connections, so replace the socket with an unbound one.
         _stopped_listeners.setdefault(listening, listening.getsockname())
         with socket.socket(listening.family) as blank:
             blank.setblocking(listening.getblocking())
@@ -358,7 +359,7 @@ def stop_listening(listening: socket.socket) -> None:
 
 
 def listen_again(listening: socket.socket, backlog: int) -> None:
-    """Undo `stop_listening`; harmless without it. Raises OSError."""
+    """Undo `stop_listening`. This is harmless if it was not called. Raises OSError."""
     if (address := _stopped_listeners.pop(listening, None)) is not None:
         listening.bind(address)
     listening.listen(backlog)
@@ -366,7 +367,7 @@ def listen_again(listening: socket.socket, backlog: int) -> None:
 
 @cache
 def can_hold_ports() -> bool:
-    """Whether a server may listen at a port to which an idle socket is bound, both with SO_REUSEADDR. Not on macOS."""
+    """Return whether SO_REUSEADDR lets a server listen on a port that an idle socket has bound. False on macOS."""
     with socket.socket() as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
@@ -378,9 +379,9 @@ def can_hold_ports() -> bool:
 
 
 def claim(name: str) -> Callable[[], object] | None:
-    """Take a name that no other process can have meanwhile; None if one has it. Raises OSError.
+    """Take an exclusive lock on a name, across processes. Return None if it is taken. Raises OSError.
 
-    Calling the result, once, gives the name back, and so does the end of this process.
+    Otherwise return a function that releases the lock; call it at most once. The lock is also released at process exit.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as named:
         try:
@@ -391,17 +392,17 @@ def claim(name: str) -> Callable[[], object] | None:
 
 
 def _claim_by_file(name: str) -> Callable[[], object] | None:
-    import tempfile  # Takes some milliseconds, which most commands need not wait for.
+    import tempfile  # Imported lazily, because most commands do not need it.
 
     folder = "/tmp" if os.access("/tmp", os.W_OK) else tempfile.gettempdir()  # TMPDIR differs between processes.
     path = Path(folder, name.replace(" ", "-"))
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
-    except PermissionError:  # It is another user's.
+    except PermissionError:  # Another user owns the file.
         return None
     with suppress(BlockingIOError, FileNotFoundError):
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if os.path.samestat(os.fstat(descriptor), path.stat()):  # Else its last holder has removed it meanwhile.
+        if os.path.samestat(os.fstat(descriptor), path.stat()):  # Otherwise the previous holder has just removed it.
             return partial(_remove_and_close, path, descriptor)
     os.close(descriptor)
     return None
@@ -415,7 +416,7 @@ def _remove_and_close(path: Path, descriptor: int) -> None:
 # --- this process -------------------------------------------------------------------------------
 
 PROCESSES: Final = Path("/proc")
-"""macOS has none, and a sandbox may hide it. So every reader has to do without."""
+"""macOS has no /proc, and a sandbox may hide it. So all code that reads it needs a fallback."""
 OWN_PROCESS: Final = PROCESSES / "self"
 
 KERBEROS_LIBRARIES: Final = (
@@ -424,31 +425,31 @@ KERBEROS_LIBRARIES: Final = (
     "/opt/homebrew/opt/krb5/lib/libgssapi_krb5.dylib",
     "/usr/local/opt/krb5/lib/libgssapi_krb5.dylib",
 )
-"""MIT's, on Linux and on macOS. Apple's own lacks calls that zkstore needs."""
+"""MIT's library on Linux and macOS. Apple's own lacks functions that zkstore needs."""
 
 _OPEN_FILES_MAX: Final = (1 << 20, 10_240)
-"""What Linux and macOS grant by default. macOS calls its hard limit unlimited, and refuses a soft one like that."""
+"""The default maximum on Linux and on macOS. macOS reports an unlimited hard limit, but rejects it as a soft limit."""
 
 _IMPORTED_S: Final = time.time()
 
 
 def can_have_extension() -> bool:
-    """Whether the C extension can be built for this system and this Python."""
+    """Return whether the C extension can be built for this system and this Python."""
     return _is_linux() and sys.implementation.name == "cpython" and "t" not in sys.abiflags
 
 
 def clock_s() -> float:
-    """Seconds on a clock that goes on while the machine sleeps, and that setting the time does not move."""
+    """Return seconds on a monotonic clock that keeps running while the machine is suspended."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 _CLOCK: Final[int | None] = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-"""On macOS the second one counts sleep, and time.monotonic does not. Windows has neither."""
+"""On macOS, CLOCK_MONOTONIC counts suspended time, and time.monotonic does not. Windows has neither clock."""
 
 
 @cache
 def started_s() -> float:
-    """When this process began, in seconds since 1970. Worked out once: two clocks are never read at one instant."""
+    """Return the process's start as Unix time. It is cached, because each computation differs slightly."""
     try:
         ticks = int((OWN_PROCESS / "stat").read_text().rpartition(")")[2].split()[19])
     except OSError:
@@ -457,13 +458,13 @@ def started_s() -> float:
 
 
 def peak_resident_bytes() -> int:
-    """The most memory that this process has ever held."""
+    """Return this process's peak resident memory."""
     unit_bytes = 1 if sys.platform == "darwin" else 1024
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit_bytes
 
 
 def raise_open_files_limit() -> None:
-    """Ask for as many descriptors as the system allows this process. If it refuses, the limit stays what it is."""
+    """Raise the soft limit on descriptors as far as the system allows. If that fails, the limit is unchanged."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for wanted in _OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else (hard, min(hard, _OPEN_FILES_MAX[-1])):
         if soft == resource.RLIM_INFINITY or wanted <= soft:
@@ -474,18 +475,18 @@ def raise_open_files_limit() -> None:
 
 
 def open_files_count() -> int | None:
-    """How many descriptors this process has; None where the system does not tell."""
+    """Return the number of open descriptors, or None if the system does not report it."""
     with suppress(OSError):
-        if count := (OWN_PROCESS / "fd").stat().st_size:  # since Linux 6.2; listing 10,000 takes some milliseconds
+        if count := (OWN_PROCESS / "fd").stat().st_size:  # Since Linux 6.2. This is much faster than listing.
             return count
     for folder in (OWN_PROCESS / "fd", _DESCRIPTORS):
         with suppress(OSError):
-            return sum(1 for _ in folder.iterdir()) - 1  # without the one that lists
+            return sum(1 for _ in folder.iterdir()) - 1  # Exclude the descriptor used for listing.
     return None
 
 
 def ended_child() -> int:
-    """A child that has ended and is not reaped yet; 0 if there is none, or if this Python cannot tell."""
+    """Return the pid of a child that has exited and is not reaped yet, or 0 if there is none or it is unknown."""
     if (waitid := getattr(os, "waitid", None)) is not None:
         with suppress(ChildProcessError):
             found = waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
@@ -501,12 +502,12 @@ _SI_KERNEL: Final = 0x80
 
 
 def adopt_orphans() -> None:
-    """Become the parent of each descendant whose own parent ends. Only Linux can."""
+    """Become a subreaper: the parent of every orphaned descendant. Linux only."""
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
 
 
 def die_with_parent() -> None:
-    """Get SIGKILL when this process's parent ends, also after an exec. Only Linux can."""
+    """Request SIGKILL when this process's parent exits, even after an exec. Linux only."""
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
@@ -518,7 +519,7 @@ def _prctl(option: int, value: int) -> None:
 
 
 def parents_of_processes() -> dict[int, int]:
-    """The parent of each process that has not ended; empty where the system does not tell."""
+    """Return the parent pid of each live process. The result is empty if the system does not report them."""
     rows: list[Sequence[bytes]] = []  # pid, state, parent
     if not OWN_PROCESS.exists():
         import subprocess
@@ -526,7 +527,7 @@ def parents_of_processes() -> dict[int, int]:
         command = ("/bin/ps", "-A", "-o", "pid=", "-o", "stat=", "-o", "ppid=")
         with suppress(OSError), subprocess.Popen(command, stdout=subprocess.PIPE) as ps:
             rows = [row for line in ps.communicate()[0].splitlines() if int((row := line.split())[0]) != ps.pid]
-    elif OWN_PROCESS.readlink().name == str(os.getpid()):  # or else it shows another namespace's processes
+    elif OWN_PROCESS.readlink().name == str(os.getpid()):  # Otherwise /proc belongs to another PID namespace.
         for folder in PROCESSES.glob("[0-9]*"):
             with suppress(OSError):
                 rows.append([folder.name.encode(), *(folder / "stat").read_bytes().rpartition(b")")[2].split()[:2]])
@@ -534,12 +535,12 @@ def parents_of_processes() -> dict[int, int]:
 
 
 def wait_for_signal(numbers: Collection[int]) -> tuple[int, bool]:
-    """The next of these blocked signals, and whether a key sent it to all of the terminal's foreground."""
+    """Wait for one of these blocked signals. Also return whether a key press sent it to the foreground group."""
     keys = (signal.SIGINT, signal.SIGQUIT)
     if (sigwaitinfo := getattr(signal, "sigwaitinfo", None)) is not None and _is_linux():
         info = sigwaitinfo(numbers)
         return info.si_signo, info.si_signo in keys and info.si_code == _SI_KERNEL
     number = signal.sigwait(numbers)
-    with suppress(OSError), Path("/dev/tty").open("rb") as terminal:  # macOS does not name the sender.
+    with suppress(OSError), Path("/dev/tty").open("rb") as terminal:  # macOS does not report the sender.
         return number, number in keys and os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
     return number, False

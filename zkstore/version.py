@@ -1,10 +1,10 @@
-"""The version of zkstore, and the ZooKeeper release whose behaviour clients may expect of it."""
+"""The version of zkstore, and the ZooKeeper version that it reports to clients."""
 
 from typing import Final
 
 VERSION: Final = "0.4.0"
 
-# Tools parse `MAJOR.MINOR.MICRO-<build>, built on <date>` from srvr, stat, mntr and envi, and decide
-# by the number which features they use: it names the protocol level served, the suffix names us.
-# The date has the form of releases up to 3.6: go-zookeeper reads srvr only with that one.
+# Tools parse `MAJOR.MINOR.MICRO-<build>, built on <date>` from srvr, stat, mntr and envi, and use the number to decide
+# which features are available. So the number is the protocol level, and the suffix identifies zkstore. The date has the
+# format of ZooKeeper 3.6 and older, because go-zookeeper parses no other.
 ZOOKEEPER_VERSION: Final = f"3.9.4-zkstore-{VERSION}, built on 12/26/2026 00:00 GMT"

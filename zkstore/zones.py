@@ -1,4 +1,4 @@
-"""Addresses with a zone, `fe80::1%eth0`: which interface of this machine they are at."""
+"""IPv6 addresses with a zone, such as `fe80::1%eth0`, where the zone names a local interface."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import socket
 
 
 def numbered(host: str) -> str:
-    """`host` with its zone by number, if it has one.
+    """Return `host` with its zone, if any, replaced by the interface's index.
 
-    The C library looks up an interface's name for link-local addresses alone; people write `::1%lo`, too.
-    Raises OSError where there is no such interface.
+    The C library resolves interface names only for link-local addresses, but people also write `::1%lo`. Raises OSError
+    if there is no such interface.
     """
     address, percent, zone = host.partition("%")
     if not percent or ":" not in address or zone.isdecimal():

@@ -58,7 +58,7 @@ def test_bitnamis_servers_are_counted_or_numbered(tmp_path: Path, servers: str, 
     [
         ({"ZOO_SERVERS": "3"}, "ZOO_SERVERS: 3 is not a server line; give items like server.1="),
         ({"ZOO_SERVERS": "zk1:2888:3888::x"}, "zk1:2888:3888::x is not a server line"),
-        ({"ZOO_ENABLE_AUTH": "yes"}, "sessionRequireClientSASLAuth=true: .*name a file of users"),
+        ({"ZOO_ENABLE_AUTH": "yes"}, "sessionRequireClientSASLAuth=true: .*name a users file"),
         ({"ZOO_TLS_CLIENT_ENABLE": "true", "ZOO_TLS_CLIENT_KEYSTORE_FILE": ""}, "TLS needs ssl.keyStore.location"),
         ({"ZOO_CFG_EXTRA": "server.1"}, "ZOO_CFG_EXTRA: server.1 is not a setting"),
     ],

@@ -111,7 +111,7 @@ def test_a_server_alone_ends_too_and_fills_no_disk_however_often_it_is_started(s
         server.launch()
         assert server.wait() == 1
     assert len(list(server.data_dir.glob("broken-*"))) == 3
-    assert server.logged("I2 is broken", "broken-* holds that of 3 earlier ends; remove those you do not need")
+    assert server.logged("I2 is broken", "broken-* holds 3 earlier crash dumps; remove those you do not need")
     store = Store.open(server.data_dir)
     store.log.set_epochs(Epochs(accepted=7, current=7))
     store.recover()

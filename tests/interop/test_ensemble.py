@@ -365,7 +365,9 @@ def test_a_disk_that_gets_full_costs_its_server_its_part_until_there_is_space(
         writer = Writer(connect_to(ensemble.hosts))
         writer.wait_for_more(60)
         server = ensemble.servers[number]
-        wait_until(lambda: server.logged("takes no part until its disk takes writes", "no space left on the disk"))
+        wait_until(
+            lambda: server.logged("out of the quorum until its disk accepts writes", "no space left on the disk")
+        )
         wait_until(lambda: server.logged("the disk takes writes again"))
         writer.wait_for_more()
         writer.stop()
@@ -388,7 +390,7 @@ def test_without_a_quorum_nobody_is_served_and_with_one_everybody_again(
         ensemble.servers[number].kill()
     survivor = ensemble.servers[alone]
     wait_until(lambda: b"not currently serving" in survivor.ask(b"srvr"))
-    wait_until(lambda: survivor.logged("no clients are served yet", "no quorum", "servers that are not reached"))
+    wait_until(lambda: survivor.logged("no clients are served yet", "no quorum", "unreachable servers"))
     assert survivor.ask(b"ruok") == b"imok"
     for number in others:
         ensemble.servers[number].start()

@@ -148,7 +148,7 @@ def test_one_command_starts_an_ensemble_and_ctrl_c_stops_it(laptop: LaptopProces
     laptop.add_server_line(2, "server.9=127.0.0.1:2999:3999;127.0.0.1:2199")
     laptop.start()
     assert laptop.hosts.split(",") == [first, second, third]
-    assert laptop.log_text().count("the server lines name other members than the ensemble has agreed on") == 1
+    assert laptop.log_text().count("the server lines differ from the committed membership") == 1
     assert "server.9" not in run_zkstore("shell", "-server", second, "config").stdout
     assert run_zkstore("shell", "-server", second, "get", "/a").stdout == "1\n"
 

@@ -378,7 +378,7 @@ def test_a_stop_that_takes_too_long_is_left_to_the_next_start(start_server: Star
         client.hello()
         assert client.ask(create(1, b"/kept")).code == 0
     assert server.stop() == 0
-    assert server.logged("not all could be written within 4.5 s")
+    assert server.logged("the shutdown did not finish within 4.5 s")
     server.start()
     with RawClient(server.port) as client:
         client.hello()

@@ -72,7 +72,7 @@ def test_a_user_who_is_added_to_the_file_logs_in_and_one_who_is_taken_out_does_n
 ) -> None:
     users.write_text(f'Server {{ {_MODULE} user_bob="another secret"; }};')
     server.send(signal.SIGHUP)
-    wait_until(lambda: server.logged("reloaded the file of users"))
+    wait_until(lambda: server.logged("reloaded the users file"))
     client = kazoo(server, "another secret")
     client.start(DEADLINE_S)
     assert client.exists("/") is not None

@@ -24,7 +24,7 @@ def forget_tick(service: Service) -> None:
 
 @pytest.fixture
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
-    monkeypatch.setattr(Service, "_watch_memory", forget_tick)
+    monkeypatch.setattr(Service, "_check_memory", forget_tick)
     return Config(data_dir=tmp_path / "data", client_host="127.0.0.1", client_port=0, admin_enabled=False)
 
 

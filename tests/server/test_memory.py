@@ -177,11 +177,11 @@ def test_where_there_are_no_groups_there_is_no_limit(tmp_path: Path) -> None:
         ("leader", "writes that grow the tree are refused", "all writes are served again"),
         (
             "follower",
-            "the leader is told, and refuses writes that grow the tree",
-            "the leader is told that this server has room again",
+            "the leader is notified, and refuses writes that grow the tree",
+            "the leader is notified that this server has free memory again",
         ),
-        ("observer", "the others write on", "it can keep up again"),
-        ("looking", "the next leader will be told", "it can lead again"),
+        ("observer", "writes continue", "it can keep up again"),
+        ("looking", "the next leader will be notified", "it can lead again"),
     ],
 )
 def test_what_comes_of_it_depends_on_the_servers_part(mode: str, at_the_limit: str, below_it: str) -> None:

@@ -87,7 +87,7 @@ def test_a_manager_that_is_gone_is_logged_and_no_more(tmp_path: Path, caplog: py
         manager.ready("serving")
         manager.close()
 
-    assert "cannot tell the service manager READY=1" in caplog.text
+    assert "cannot send READY=1 to the service manager" in caplog.text
 
 
 def test_nothing_is_lost_while_the_manager_is_behind_with_reading(tmp_path: Path) -> None:

@@ -142,7 +142,7 @@ def test_only_the_port_that_moves_gets_another_listener(caplog: pytest.LogCaptur
     assert new.plain is not None and old.plain is not None
     assert new.plain == ("127.0.0.2", old.plain[1])
     assert where(config)[0] == "127.0.0.2"
-    assert caplog.messages == [f"clients are served {new} now, as the reconfiguration says; those connected stay"]
+    assert caplog.messages == [f"clients are served {new} now, after a reconfiguration; existing connections stay open"]
     close(old)
     close(new)
 

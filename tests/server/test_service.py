@@ -209,7 +209,7 @@ async def test_without_space_for_the_note_it_still_stops_in_order(
     async with running(config) as server:
         await join(server)
         monkeypatch.setattr(Store, "close", close_without_note)
-    assert "the server could not record its orderly stop, so the next start checks more" in caplog.text
+    assert "the server could not record its clean shutdown, so the next start checks more" in caplog.text
     monkeypatch.undo()
     async with running(config):
         pass

@@ -1,10 +1,11 @@
-"""How people and their tools look at a running server from outside the client protocol.
+"""The admin interfaces of a running server: four-letter words, HTTP commands, health probes and metrics.
 
-This room makes the answers. The figures in them come from `zkstore.server.view` and `zkstore.server.metrics`.
+This package formats the responses. Their data comes from `zkstore.server.view` and `zkstore.server.metrics`.
 
     four_letter_words    ruok, srvr, mntr and the others
-    http_port            listens for HTTP; `http_answers` collects the routes: `probes`, `commands`, `metrics`, the page
-    facts                the environment and the settings, which both the words and the commands show
-    java_text            numbers, dates and addresses as Java prints them, because tools parse that
-    side_services        opens the HTTP ports and the audit log beside a server
+    http_port            opens the admin HTTP port
+    http_routes          collects that port's routes: `probes`, `commands`, `metrics` and the web UI
+    server_info          the environment and the settings, for both the words and the commands
+    java_format          numbers, dates and addresses in Java's formats, which tools parse
+    side_services        runs the HTTP ports and the audit log alongside a server
 """

@@ -1,4 +1,4 @@
-"""The environment and the settings, by ZooKeeper's names. The four-letter words and the HTTP commands show them."""
+"""The server's environment and settings under ZooKeeper's names, for the four-letter words and HTTP commands."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ _JAVA_ARCHITECTURES: Final = {"x86_64": "amd64", "AMD64": "amd64", "arm64": "aar
 
 
 def environment() -> dict[str, str]:
-    """The environment by Java's names, which tools ask for. What only a JVM has is <NA>, as in ZooKeeper."""
+    """Return the environment under Java's property names. Properties that only a JVM has are <NA>, as in ZooKeeper."""
     machine = platform.machine()
     values = {
         "zookeeper.version": ZOOKEEPER_VERSION,
-        "host.name": _or_none(socket.gethostname),
+        "host.name": _try_lookup(socket.gethostname),
         "java.version": None,
         "java.vendor": None,
         "java.home": None,
         "java.class.path": None,
         "java.library.path": None,
-        "java.io.tmpdir": _or_none(tempfile.gettempdir),
+        "java.io.tmpdir": _try_lookup(tempfile.gettempdir),
         "java.compiler": None,
         "os.name": platform.system(),
         "os.arch": _JAVA_ARCHITECTURES.get(machine, machine),
         "os.version": platform.release(),
-        "user.name": _or_none(getpass.getuser),
-        "user.home": _or_none(Path.home),
-        "user.dir": _or_none(Path.cwd),
+        "user.name": _try_lookup(getpass.getuser),
+        "user.home": _try_lookup(Path.home),
+        "user.dir": _try_lookup(Path.cwd),
         "os.memory.free": None,
         "os.memory.max": None,
         "os.memory.total": None,
@@ -50,8 +50,8 @@ def environment() -> dict[str, str]:
     return {key: value or "<NA>" for key, value in values.items()}
 
 
-def _or_none(find: Callable[[], object]) -> str | None:
-    """The result of `find`, or None.
+def _try_lookup(find: Callable[[], object]) -> str | None:
+    """Return the result of `find` as a string, or None if it fails.
 
     In a container, the user may have no name, home, working directory or writable disk.
     """
@@ -62,7 +62,7 @@ def _or_none(find: Callable[[], object]) -> str | None:
 
 
 def settings(view: ServerView) -> dict[str, str | int]:
-    """The server's main settings, without those of the ensemble."""
+    """Return the server's main settings, without those of the ensemble."""
     config = view.config()
     log_dir = config.data_log_dir or config.data_dir
     return {
@@ -84,7 +84,7 @@ def _port(port: int | None) -> int:
 
 
 def changed_settings(config: Config) -> dict[str, str]:
-    """The settings that differ from their defaults, by their names in a zoo.cfg. Secrets are left out."""
+    """Return the settings that differ from their defaults, by their zoo.cfg keys. Secrets are omitted."""
     default = Config()
     values = {
         setting.key: getattr(config, setting.field)

@@ -1,7 +1,8 @@
-"""The four-letter words: ask for one on the client port, read the answer, and the connection closes.
+"""The four-letter words: a client sends one to the client port, and the server replies and closes the connection.
 
-The texts are ZooKeeper's to the byte, because scripts, dashboards and client libraries cut them up.
-The digests that `hash` lists are zkstore's own, made at the ends of segments: they compare zkstore servers.
+The output matches ZooKeeper's byte for byte, because scripts, dashboards and client libraries parse it. The exception
+is `hash`: it lists zkstore's own digests, taken at segment boundaries, so it can only compare zkstore servers.
+
 Source: ZooKeeper administrator's guide, "The Four Letter Words"; compared with a running Apache 3.8.
 """
 
@@ -30,9 +31,9 @@ _TRACE_MASK: Final = struct.Struct(">q")
 
 
 class FourLetterWords:
-    """Answers words about one server.
+    """Runs four-letter words against one server.
 
-    `allowed` are the words that the configuration lists, where `*` stands for all.
+    `allowed` is the configured whitelist, in which `*` allows all words.
     """
 
     def __init__(self, view: ServerView, allowed: Iterable[str]) -> None:
@@ -41,9 +42,9 @@ class FourLetterWords:
         self._allowed = WORDS if b"*" in listed else WORDS & listed
 
     def answer(self, word: bytes, following: bytes = b"") -> bytes | None:
-        """The answer to `word`, which is one of `WORDS`; `following` are the bytes that came after it.
+        """Return the reply to `word`, which is one of `WORDS`. `following` holds the bytes received after it.
 
-        None while the word's argument has not come in full.
+        Returns None if the word's argument is still incomplete.
         """
         if word not in self._allowed:
             return b"%b is not executed because it is not in the whitelist.\n" % word
@@ -51,11 +52,11 @@ class FourLetterWords:
             return self._set_trace_mask(following)
         if word == b"gtmk":
             return b"%d" % self._view.trace_mask
-        if word in _WITHOUT_SERVER:
-            return _WITHOUT_SERVER[word](self._view).encode()
+        if word in _ALWAYS_AVAILABLE:
+            return _ALWAYS_AVAILABLE[word](self._view).encode()
         if not self._view.is_serving():
             return f"{facts.NOT_SERVING}\n".encode()
-        return _OF_A_SERVER[word](self._view).encode("utf-8", "replace")
+        return _WHILE_SERVING[word](self._view).encode("utf-8", "replace")
 
     def _set_trace_mask(self, following: bytes) -> bytes | None:
         if len(following) < _TRACE_MASK.size:
@@ -65,19 +66,20 @@ class FourLetterWords:
 
 
 def words_of(config: Config, view: ServerView) -> Mapping[bytes, Word]:
-    """The four-letter words of one server, in the form that conversations ask them.
+    """Return a handler for each four-letter word, in the form that client connections call.
 
-    They change nothing that clients rely on, so one that fails costs the connection that asked, and not the server.
+    The words change nothing that clients rely on. So an exception in one closes its connection, and does not stop the
+    server.
     """
     words = FourLetterWords(view, config.four_letter_words)
     failed: set[bytes] = set()
 
     def answer(word: bytes, _: Conversation, following: bytes) -> bytes | None:
-        """Answer a word; a failure ends the connection."""
+        """Run a word, and turn any failure into a ProtocolError, which closes the connection."""
         try:
             return words.answer(word, following)
         except Exception as error:
-            if word not in failed:  # Monitoring asks every few seconds: one traceback tells all.
+            if word not in failed:  # Monitoring polls every few seconds, so log the traceback only once.
                 failed.add(word)
                 logger.exception("the four-letter word %s failed; closing its connection", word.decode())
             raise ProtocolError(f"the word {word.decode()} could not be answered ({error!r})") from error
@@ -85,7 +87,7 @@ def words_of(config: Config, view: ServerView) -> Mapping[bytes, Word]:
     return {word: partial(answer, word) for word in WORDS}
 
 
-# --- words that are answered whatever the server's state ------------------------------------------
+# --- words that work in any server state ----------------------------------------------------------
 
 
 def _ruok(_: ServerView) -> str:
@@ -102,7 +104,7 @@ def _envi(_: ServerView) -> str:
     return "Environment:\n" + "".join(f"{key}={value}\n" for key, value in facts.environment().items())
 
 
-# --- words about a server that serves -------------------------------------------------------------
+# --- words that need a serving server -------------------------------------------------------------
 
 
 def _conf(view: ServerView) -> str:
@@ -117,7 +119,7 @@ def _conf(view: ServerView) -> str:
 
 
 def _ensemble_conf(view: ServerView) -> str:
-    """What `conf` appends: the settings, and the members with no newline at the end, where there is a leader."""
+    """Return the ensemble's part of `conf`: its settings and, if there is a leader, its members (no final newline)."""
     configured, ensemble = view.config().ensemble, view.ensemble()
     if configured is None:
         return ""
@@ -169,14 +171,14 @@ def _overview_lines(view: ServerView) -> str:
 
 
 def _proposal_sizes(mode: str, ensemble: EnsembleFigures | None) -> str:
-    """The line that a leader adds to `srvr` and `stat`; the proposals are segments here, of one txn or many."""
+    """Return the line that a leader adds to `srvr` and `stat`. Here a proposal is a segment of one or more txns."""
     if ensemble is None or mode != "leader":
         return ""
     return "Proposal sizes last/min/max: " + "/".join(map(str, ensemble.proposal_bytes)) + "\n"
 
 
 def _connection(figures: ConnectionFigures) -> str:
-    """A connection's line as far as `stat` and `cons` agree."""
+    """Return the part of a connection's line that `stat` and `cons` share."""
     address = java_text.socket_address(figures.host, figures.port)
     return f"{address}[{figures.interest:x}](queued={figures.queued},recved={figures.received},sent={figures.sent}"
 
@@ -210,7 +212,7 @@ def _srst(view: ServerView) -> str:
 
 
 def _dump(view: ServerView) -> str:
-    """Sessions by expiry, ephemerals by session, connections by expiry."""
+    """List sessions by expiry time, ephemerals by session, and connections by expiry time."""
     by_expiry: defaultdict[int, list[str]] = defaultdict(list)
     for figures in view.connections():
         address = java_text.socket_address(figures.host, figures.port)
@@ -229,7 +231,7 @@ def _dump(view: ServerView) -> str:
 
 
 def _sessions(view: ServerView) -> str:
-    """The global sessions, after the local ones if local sessions are switched on."""
+    """List the global sessions, preceded by the local ones if local sessions are enabled."""
     local = view.local_expiry_buckets()
     sessions = f"Session Sets {_expiry_sets(_session_lines(view.expiry_buckets()))}"
     if view.overview().mode in ("follower", "observer"):
@@ -240,7 +242,7 @@ def _sessions(view: ServerView) -> str:
 
 
 def _global_sessions(timeouts: Mapping[int, int]) -> str:
-    """What `dump` says of sessions whose expiry another server decides."""
+    """List sessions as `dump` does on a learner, which leaves their expiry to the leader."""
     lines = "".join(f"{hex_text(each)}\t{timeout}ms\n" for each, timeout in sorted(timeouts.items()))
     return f"Global Sessions({len(timeouts)}):\n{lines}"
 
@@ -252,7 +254,7 @@ def _session_lines(buckets: Iterable[ExpiryBucket]) -> list[tuple[int, list[str]
 
 
 def _expiry_sets(buckets: list[tuple[int, list[str]]]) -> str:
-    """(buckets)/(entries), then each bucket with its time and its entries."""
+    """Format "(buckets)/(entries)", followed by each bucket's time and entries."""
     entries = sum(len(lines) for _, lines in buckets)
     body = "".join(f"{len(lines)} expire at {java_text.date(at)}:\n" + "".join(lines) for at, lines in buckets)
     return f"({len(buckets)})/({entries}):\n{body}"
@@ -263,7 +265,7 @@ def _hash(view: ServerView) -> str:
 
 
 def _mntr(view: ServerView) -> str:
-    from zkstore.server.metrics.reading import for_mntr  # The server starts sooner without the table of metrics.
+    from zkstore.server.metrics.reading import for_mntr  # Imported lazily, to keep startup fast.
 
     return "".join(
         f"zk_{name}\t{java_text.double(value) if isinstance(value, float) else value}\n"
@@ -297,13 +299,13 @@ def _wchc(view: ServerView) -> str:
 
 
 def _path(path: bytes) -> str:
-    """The path escaped to one line, so that a watch on /a\\n0x1 cannot pass for another session."""
+    r"""Escape a path to one line, so that a watch on /a\\n0x1 cannot be mistaken for another session."""
     return on_a_line(path.decode("utf-8", "replace"))
 
 
-_WITHOUT_SERVER: Final[dict[bytes, Callable[[ServerView], str]]] = {b"envi": _envi, b"isro": _isro, b"ruok": _ruok}
+_ALWAYS_AVAILABLE: Final[dict[bytes, Callable[[ServerView], str]]] = {b"envi": _envi, b"isro": _isro, b"ruok": _ruok}
 
-_OF_A_SERVER: Final[dict[bytes, Callable[[ServerView], str]]] = {
+_WHILE_SERVING: Final[dict[bytes, Callable[[ServerView], str]]] = {
     b"conf": _conf,
     b"cons": _cons,
     b"crst": _crst,
@@ -319,5 +321,5 @@ _OF_A_SERVER: Final[dict[bytes, Callable[[ServerView], str]]] = {
     b"wchs": _wchs,
 }
 
-WORDS: Final = frozenset({b"gtmk", b"stmk", *_WITHOUT_SERVER, *_OF_A_SERVER})
-"""Every word that is recognised as the first four bytes of a connection, whether it is allowed or not."""
+WORDS: Final = frozenset({b"gtmk", b"stmk", *_ALWAYS_AVAILABLE, *_WHILE_SERVING})
+"""Every word that is recognised in the first four bytes of a connection, whether whitelisted or not."""

@@ -1,6 +1,6 @@
-"""What is answered at the HTTP port, from before a server recovers until it has stopped.
+"""Runs the HTTP server of the admin port and collects its routes, from before recovery until shutdown.
 
-Each of `SOURCES` makes its routes for a view of the server. During recovery, `Recovering` stands in for the view.
+Each of `SOURCES` builds its routes from a view of the server. During recovery, `Recovering` stands in for the view.
 """
 
 from __future__ import annotations
@@ -37,17 +37,20 @@ Source = Callable[[ServerView], Iterable[Route]]
 SOURCES: Final[tuple[Source, ...]] = (probes.routes, commands, scraping.routes, lambda _: web_page.routes())
 
 
-async def _recovers(_: Request) -> Response:
+async def _still_recovering(_: Request) -> Response:
     raise HttpError(503, "the server is still recovering its data; try again soon")
 
 
-_UNREAD_BYTES_MAX: Final = 1 << 50  # otherwise a caller with a long body would only learn that it is too long
-_NOT_YET: Final = [Route(method, "/api/*", _recovers, _UNREAD_BYTES_MAX) for method in ("GET", "POST", "PUT", "DELETE")]
-"""The answer for open pages and programs during recovery. They would take a 404 to mean that znodes are gone."""
+# Accept any body size, so that a caller with a large body gets the 503 and not a size error.
+_UNREAD_BYTES_MAX: Final = 1 << 50
+_RECOVERY_ROUTES: Final = [
+    Route(method, "/api/*", _still_recovering, _UNREAD_BYTES_MAX) for method in ("GET", "POST", "PUT", "DELETE")
+]
+"""The API's routes during recovery. The web UI and programs would take a 404 to mean that znodes were deleted."""
 
 
 class Recovering:
-    """Stands in for `ServerView` while the server recovers, with the few members that are used then."""
+    """Stands in for `ServerView` during recovery. It has only the few members that are used then."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -55,27 +58,30 @@ class Recovering:
         self.is_recovering = True
 
     def config(self) -> Config:
-        """The server's configuration."""
+        """Return the server's configuration."""
         return self._config
 
     def is_serving(self) -> bool:
-        """False: it has yet to recover."""
+        """Return False: the server has not recovered yet."""
         return False
 
     def is_read_only(self) -> bool:
-        """False: it serves no reads either."""
+        """Return False: the server does not serve reads either."""
         return False
 
 
 @asynccontextmanager
 async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator[Callable[[Service], None]]:
-    """Serve HTTP on `listeners` within the context. Call what it yields once the server exists. Raises ConfigError."""
+    """Serve HTTP on `listeners` within the context. Raises ConfigError.
+
+    Yields a callback, to be called with the service once it has recovered.
+    """
     certificates = _certificates(config)
     if not listeners:
         yield lambda _: None
         return
     server = HttpServer(
-        _routes(cast(ServerView, Recovering(config)), _NOT_YET),
+        _routes(cast(ServerView, Recovering(config)), _RECOVERY_ROUTES),
         names=names(config),
         certificates=certificates,
         bounds=Bounds(idle_s=config.admin_idle_timeout_ms / 1000),
@@ -84,7 +90,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
     async with trio.open_nursery() as nursery:
 
-        def tell_of(service: Service) -> None:
+        def attach(service: Service) -> None:
             """Switch to the routes of the recovered server."""
             page = page_opening.of_server(service)
             server.routes, server.token = _routes(service.view, page.routes), service.token
@@ -94,7 +100,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
         nursery.start_soon(server.run, listeners)
         if certificates is not None:
             nursery.start_soon(certificates.watch)
-        yield tell_of
+        yield attach
         nursery.cancel_scope.cancel()
 
 
@@ -103,7 +109,7 @@ def _routes(view: ServerView, extra_routes: Iterable[Route] = ()) -> Routes:
 
 
 def _certificates(config: Config) -> Certificates | None:
-    """The client port's certificates, or else the peer port's, which Apache's server shows here."""
+    """Return the client port's certificates, or else the peer port's, which ZooKeeper uses for its AdminServer."""
     if not config.admin_speaks_tls:
         return None
     if config.tls_certificate_file is not None:

@@ -1,7 +1,8 @@
-"""The HTTP port of one server: it listens at once, and answers once the server serves or takes long to do so.
+"""The admin HTTP port. It listens from the start, but loads its request handlers lazily.
 
-The code behind the port is as large as the rest of the server, and would delay each start by a fifth of a second. So a
-thread loads it once clients are served, or once a caller has waited for long. Until then the system queues callers.
+The handlers are as much code as the rest of the server, and importing them would noticeably delay every start. So a
+thread imports them once the server serves clients, or once a caller is waiting during a long recovery. Until then,
+connections wait in the listen backlog.
 """
 
 from __future__ import annotations
@@ -27,45 +28,46 @@ from zkstore.server.service import Service
 
 logger = logging.getLogger(__name__)
 
-_ANSWERS: Final = "zkstore.admin.http_answers"
-_RECOVERS_S: Final = 0.5
-"""If recovery takes longer than this, callers are told that the server is recovering."""
+_ROUTES_MODULE: Final = "zkstore.admin.http_answers"
+_RECOVERY_GRACE_S: Final = 0.5
+"""After this long, a waiting caller makes the handlers load, and is told that the server is still recovering."""
 
 _INVITATION: Final = "to see and change everything in a browser on this machine, open"
 
 _HOSTS: Final = Path("/etc/hosts")
 
-_READY_S: Final = 0.05
-"""The time that the server gets to announce that it serves."""
+_ANNOUNCE_GRACE_S: Final = 0.05
+"""How long the import is delayed, so that the server can first announce that it is serving."""
 
 Show = Callable[[str], bool]
-"""Puts a line with the owner's link on a terminal, and returns whether there is one."""
+"""Prints a line with the owner's link on a terminal. Returns False if there is no terminal."""
 
 
 def shows_nothing(_: str) -> bool:
-    """The `Show` of a server inside another program."""
+    """Print nothing. This is the `Show` of a server that is embedded in another program."""
     return False
 
 
 @asynccontextmanager
 async def opened(config: Config, show: Show = shows_nothing) -> AsyncIterator[Callable[[Service], None]]:
-    """Keep the port open within the context. Call what it yields once the server exists. Raises ConfigError.
+    """Keep the port open within the context. Raises ConfigError.
 
-    If the port cannot be opened, the log says so, and the server does without.
+    Yields a callback, to be called with the service once it has recovered. If the port cannot be opened, the server
+    logs a warning and runs without it.
     """
     listeners = _listen(config)
-    async with _answering(config, listeners) as tell_of:
+    async with _serving(config, listeners) as attach:
 
-        def introduce(service: Service) -> None:
+        def on_recovered(service: Service) -> None:
             addresses_file.write(config.data_dir, service.ports, config.ensemble)
-            _invite_owner(config, listeners, service.token, show)
-            tell_of(service)
+            _publish_owner_link(config, listeners, service.token, show)
+            attach(service)
 
-        yield introduce
+        yield on_recovered
 
 
-def _invite_owner(config: Config, listeners: list[Listener], token: str, show: Show) -> None:
-    """The link never goes through `logging`: a log has more readers than the data directory."""
+def _publish_owner_link(config: Config, listeners: list[Listener], token: str, show: Show) -> None:
+    """Save and show the owner's link. It is never logged, because a log has more readers than the data directory."""
     links = (owner_token.link(*each.address, token, is_secure=config.admin_force_https) for each in listeners)
     link = next(filter(None, links), "")
     owner_token.leave(config.data_dir, token, link)
@@ -75,62 +77,62 @@ def _invite_owner(config: Config, listeners: list[Listener], token: str, show: S
 
 
 @asynccontextmanager
-async def _answering(config: Config, listeners: list[Listener]) -> AsyncIterator[Callable[[Service], None]]:
-    if config.admin_speaks_tls:  # they may be wrong, and the start has to report that
+async def _serving(config: Config, listeners: list[Listener]) -> AsyncIterator[Callable[[Service], None]]:
+    if config.admin_speaks_tls:  # Load now, so that bad certificates fail the start.
         try:
-            async with import_module(_ANSWERS).opened(config, listeners) as tell_of:
-                yield tell_of
+            async with import_module(_ROUTES_MODULE).opened(config, listeners) as attach:
+                yield attach
         finally:
             _close(listeners)
         return
     if not listeners:
         yield lambda _: None
         return
-    door = _Door(config, listeners)
+    port = _LazyPort(config, listeners)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(door.run)
-        yield door.tell_of
+        nursery.start_soon(port.run)
+        yield port.attach
         nursery.cancel_scope.cancel()
 
 
-class _Door:
-    """A port that listens already, while the code that answers there has yet to be loaded."""
+class _LazyPort:
+    """A port that is already listening, although its request handlers are not imported yet."""
 
     def __init__(self, config: Config, listeners: list[Listener]) -> None:
         self._config = config
         self._listeners = listeners
         self._service: Service | None = None
-        self._is_known = trio.Event()
+        self._attached = trio.Event()
 
-    def tell_of(self, service: Service) -> None:
-        """Take the server, which has recovered."""
+    def attach(self, service: Service) -> None:
+        """Attach the service, which has recovered."""
         self._service = service
-        self._is_known.set()
+        self._attached.set()
 
     async def run(self) -> None:
-        """Load the code when it is needed, then answer until cancelled."""
+        """Import the handlers when they are needed, then serve until cancelled."""
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_cancel_after, self._serves, nursery.cancel_scope)
+                nursery.start_soon(_cancel_after, self._wait_until_serving, nursery.cancel_scope)
                 for listener in self._listeners:
-                    nursery.start_soon(_cancel_after, partial(_is_asked, listener), nursery.cancel_scope)
-            answers = await trio.to_thread.run_sync(import_module, _ANSWERS, abandon_on_cancel=True)
-            async with answers.opened(self._config, self._listeners) as tell_of:
-                await self._is_known.wait()
-                tell_of(self._service)
+                    nursery.start_soon(_cancel_after, partial(_wait_for_caller, listener), nursery.cancel_scope)
+            http_routes = await trio.to_thread.run_sync(import_module, _ROUTES_MODULE, abandon_on_cancel=True)
+            async with http_routes.opened(self._config, self._listeners) as attach:
+                await self._attached.wait()
+                attach(self._service)
                 await trio.sleep_forever()
         finally:
             _close(self._listeners)
 
-    async def _serves(self) -> None:
-        await self._is_known.wait()
+    async def _wait_until_serving(self) -> None:
+        await self._attached.wait()
         assert self._service is not None
         await self._service.wait_until_serving()
-        await trio.sleep(_READY_S)
+        await trio.sleep(_ANNOUNCE_GRACE_S)
 
 
-async def _is_asked(listener: Listener) -> None:
-    await trio.sleep(_RECOVERS_S)
+async def _wait_for_caller(listener: Listener) -> None:
+    await trio.sleep(_RECOVERY_GRACE_S)
     await trio.lowlevel.wait_readable(listener.socket)
 
 
@@ -166,16 +168,16 @@ def _listen(config: Config) -> list[Listener]:
 
 
 def names(config: Config) -> set[str]:
-    """What this machine and this server are called, and the names that a setting allows."""
+    """Return the host names that this server accepts: the machine's, its own, and those in the settings."""
     host = socket.gethostname().lower()
     own = [] if config.ensemble is None else [address.host.lower() for address in config.ensemble.me.addresses]
     return {host, host.partition(".")[0], config.admin_host.lower(), *config.admin_names, *own, *_names_of_loopback()}
 
 
 def _names_of_loopback() -> set[str]:
-    """The names that /etc/hosts gives to loopback; Debian puts the machine's full name there.
+    """Return the names that /etc/hosts maps to loopback. Debian lists the machine's full name there.
 
-    A foreign page cannot rebind such a name.
+    Such names are safe from DNS rebinding.
     """
     try:
         lines = _HOSTS.read_text(errors="replace").lower().splitlines()

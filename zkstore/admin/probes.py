@@ -1,4 +1,4 @@
-"""Health checks for Kubernetes, for load balancers, and for tools that were made for ClickHouse Keeper."""
+"""Health checks for Kubernetes, for load balancers, and for tools written for ClickHouse Keeper."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from zkstore.server.view import ServerView
 
 
 def routes(view: ServerView) -> Iterable[Route]:
-    """`/livez`, `/readyz` and `/ready`. By default HAProxy asks with OPTIONS, and reads only the status."""
+    """Yield `/livez`, `/readyz` and `/ready`. They also accept OPTIONS, which HAProxy uses by default."""
     for path, handler in (("/livez", _livez), ("/readyz", partial(_readyz, view)), ("/ready", partial(_ready, view))):
         for method in ("GET", "OPTIONS"):
             yield Route(method, path, handler, takes_any_host=True, is_same_for_all=True)
 
 
 def _is_ready(view: ServerView) -> bool:
-    """A member is ready while it is in sync with a leader: without one it takes no writes."""
+    """Return whether the server accepts writes, which in an ensemble means that it is in sync with a leader."""
     return view.is_serving() and not view.is_read_only()
 
 
@@ -30,7 +30,7 @@ async def _readyz(view: ServerView, _: Request) -> Response:
 
 
 async def _ready(view: ServerView, _: Request) -> Response:
-    """Readiness in the JSON of ClickHouse Keeper."""
+    """Report readiness in ClickHouse Keeper's JSON format."""
     is_ready = _is_ready(view)
     details = {"role": view.overview().mode if is_ready else "looking", "hasLeader": is_ready}
     answer = {"details": details, "status": "ok" if is_ready else "fail"}
@@ -38,7 +38,7 @@ async def _ready(view: ServerView, _: Request) -> Response:
 
 
 async def _livez(_: Request) -> Response:
-    """A server that answers is alive, even while it recovers or has no leader: a restart would not help."""
+    """Always report success. A restart would not help a server that is recovering or has no leader."""
     return Response(content=b"ok\n")
 
 

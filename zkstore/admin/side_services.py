@@ -1,4 +1,4 @@
-"""What runs beside a server in its process: the HTTP ports, the audit log, and a task that measures stalls."""
+"""The services that run alongside a server: the HTTP ports, the audit log and the event loop stall monitor."""
 
 from __future__ import annotations
 
@@ -17,42 +17,42 @@ from zkstore.summary import Summary
 if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog
 
-_LOOK_S: Final = 0.1
+_STALL_CHECK_INTERVAL_S: Final = 0.1
 
 
 @asynccontextmanager
 async def opened(
     config: Config, show: http_port.Show = http_port.shows_nothing
 ) -> AsyncIterator[Callable[[Service], None]]:
-    """Run them from before recovery until the server has ended.
+    """Run the side services from before recovery until the server has stopped. Raises ConfigError.
 
-    Call what it yields once the server exists. Raises ConfigError.
+    Yields a callback, to be called with the service once it has recovered.
     """
     began_s = trio.current_time()
     with _audit_log(config) as audit:
         async with (
-            http_port.opened(config, show) as tell_port,
-            _metrics_port(config) as tell_scraped_port,
+            http_port.opened(config, show) as attach_admin_port,
+            _metrics_port(config) as attach_metrics_port,
             trio.open_nursery() as nursery,
         ):
 
-            def tell_of(service: Service) -> None:
-                """Connect them to the server, which has recovered and is about to serve."""
+            def attach(service: Service) -> None:
+                """Connect the side services to the server, which has recovered and is about to serve."""
                 service.view.recovery_ms.add((trio.current_time() - began_s) * 1000)
                 if audit is not None:
                     audit.begin(service.replica)
-                nursery.start_soon(_look_for_stalls, service.view.stalls_ms)
-                tell_port(service)
-                tell_scraped_port(service.view)
+                nursery.start_soon(_measure_stalls, service.view.stalls_ms)
+                attach_admin_port(service)
+                attach_metrics_port(service.view)
 
-            yield tell_of
+            yield attach
             nursery.cancel_scope.cancel()
 
 
 @contextmanager
 def _audit_log(config: Config) -> Iterator[AuditLog | None]:
     if config.audit_enabled:
-        # Few servers keep one, and the others need not wait for its code.
+        # Imported lazily, because few servers keep an audit log.
         from zkstore.server.audit import log
 
         with log.opened(config) as audit:
@@ -64,18 +64,18 @@ def _audit_log(config: Config) -> Iterator[AuditLog | None]:
 @asynccontextmanager
 async def _metrics_port(config: Config) -> AsyncIterator[Callable[[ServerView], None]]:
     if config.metrics_enabled or config.metrics_port is not None or config.metrics_secure_port is not None:
-        # A server without this port starts sooner without its code.
+        # Imported lazily, so that a server without this port starts faster.
         from zkstore.admin.metrics import port
 
-        async with port.opened(config, http_port.names(config)) as tell_of:
-            yield tell_of
+        async with port.opened(config, http_port.names(config)) as attach:
+            yield attach
     else:
         yield lambda _: None
 
 
-async def _look_for_stalls(stalls_ms: Summary) -> None:
+async def _measure_stalls(stalls_ms: Summary) -> None:
     """Measure how late a timer fires: anything that blocks the loop delays it."""
     while True:
-        due_s = trio.current_time() + _LOOK_S
+        due_s = trio.current_time() + _STALL_CHECK_INTERVAL_S
         await trio.sleep_until(due_s)
         stalls_ms.add(max(0.0, trio.current_time() - due_s) * 1000)

@@ -1,5 +1,13 @@
-"""The running server: in which order it starts and stops, and how its parts are joined.
+"""The running server: wires the pure core to sockets, disk and clocks, and starts and stops it all.
 
-Read in this order: `service` (start to stop), `company` (whom it talks to), `member.host` (the way of a write, to the
-disk and back), `view` (what it reports about itself); then `process`, `logs` and `notify`.
+Start with `service`, then read `member.host`, which takes a write to the disk and back.
+
+    process, service   signals; startup, main loop and shutdown
+    member/            drives the replicated state machine: recovery, log writes, checkpoints
+    cluster/           connections to the other servers, zkstore's or Apache's
+    client_ports       the listening sockets for clients
+    access/            authentication of clients, peers and the owner; `http_rights` authorises HTTP callers
+    history/, audit/   history requests and erasure; the audit log
+    view, stats        what a server reports about itself; `metrics/` turns that into metrics
+    runtime/           the operating system: memory and descriptor limits, logging, systemd
 """

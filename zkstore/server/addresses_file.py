@@ -1,10 +1,11 @@
-"""The file `addresses` in a data directory, which tells `zkstore status` where the running server takes clients.
+"""The `addresses` file in a data directory, which tells `zkstore status` where the running server listens.
 
     clients 0.0.0.0 2181
     tls 0.0.0.0 2281
     member zk1 2888
 
-The system lists a process's ports, but not what each is for. Each start writes the file anew, so it is never synced.
+The operating system lists a process's ports, but not their purpose. Each start rewrites the file, so it is never
+fsynced.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ NAME: Final = "addresses"
 
 
 class ServerAddresses(NamedTuple):
-    """`members` are the addresses at which the servers of its ensemble reach each other; a server alone has none."""
+    """A server's client addresses, and the peer addresses of its ensemble's `members` (none if standalone)."""
 
     plain: PortAddress | None = None
     secure: PortAddress | None = None
@@ -36,7 +37,7 @@ class ServerAddresses(NamedTuple):
 
 
 def write(data_dir: Path, ports: Ports, ensemble: EnsembleConfig | None) -> None:
-    """Replace the file. The server must hold the directory's lock; it goes on where the file cannot be written."""
+    """Replace the file. The caller must hold the directory's lock. A failure is only logged."""
     rows = [("clients", ports.plain), ("tls", ports.secure)]
     if ensemble is not None:
         members = ensemble.others if ensemble.is_apaches else ensemble.membership.members
@@ -46,11 +47,11 @@ def write(data_dir: Path, ports: Ports, ensemble: EnsembleConfig | None) -> None
         with open(data_dir / NAME, "x", encoding="utf-8", opener=private) as file:
             file.writelines(f"{kind} {address[0]} {address[1]}\n" for kind, address in rows if address)
     except OSError as error:
-        logger.warning("%s: cannot write the file by which `zkstore status` finds it: %s", data_dir, error.strerror)
+        logger.warning("%s: cannot write the addresses file for `zkstore status`: %s", data_dir, error.strerror)
 
 
 def parse(text: str) -> ServerAddresses:
-    """What the file says. Lines that make no sense are skipped."""
+    """Parse the file's text, skipping malformed lines."""
     rows = [words for line in text.splitlines() if len(words := line.split()) == 3 and words[2].isdecimal()]
     by_kind = {kind: (host, int(port)) for kind, host, port in rows}
     members = frozenset((host, int(port)) for kind, host, port in rows if kind == "member")

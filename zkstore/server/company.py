@@ -1,15 +1,15 @@
-"""Whom this server talks to, besides its clients.
+"""Chooses a server's peers from its configuration, and replaces them during a takeover.
 
-    the configuration names            the other servers are                     in
-    no ensemble                        nobody                                    `member.companions.NoNeighbours`
-    an ensemble of zkstore's           its other members                         `member.neighbours`
-    an Apache ensemble to observe      that ensemble's leader                    `member.observed`
+    the configuration names            the peers are                             implemented in
+    no ensemble                        none                                      `member.peers.NoPeers`
+    a zkstore ensemble                 its other members                         `ensemble_peers`
+    an Apache ensemble to observe      that ensemble's leader                    `apache_peers`
     both                               Apache's leader until a takeover,         `takeover.participant`
-                                       and the other members from then on
+                                       then the other members
 
-A takeover changes only the other servers. The tree, the clients, their port and the disk stay.
+A takeover replaces only the peers. The tree, the clients, the client port and the disk are kept.
 
-The last three rows take many modules. They are imported where they are needed, so that a server alone starts sooner.
+The last three cases need many modules. Those are imported lazily, so that a standalone server starts faster.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ _DISK_POLL_S: Final = 0.001
 
 
 def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config:
-    """The configuration that counts at this start. Raises StorageError.
+    """Return the configuration to start with, taking an earlier takeover into account. Raises StorageError.
 
-    A server that has taken over never follows Apache's ensemble again, even if its configuration still says so. If it
-    ended in the middle of that step, the step is finished here.
+    A server that has taken over never follows the Apache ensemble again, even if its configuration still says so. If
+    the server stopped in the middle of the takeover, this function completes it.
     """
     if store.log.succession is None:
         return config
@@ -61,18 +61,18 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
 
 
 class Company:
-    """The other servers of one server, from its start to its stop. Call `attach` before `run`.
+    """Manages a server's peers from startup to shutdown. Call `attach` before `run`.
 
     Args:
         certificates: for TLS with other servers.
-        token, is_super: the two ways to prove the right to order a takeover.
-        tells: runs an event for the member that did not come through the client port's loop.
-        moves_clients: gets this server's line before and after a reconfiguration that moves its client ports.
-        took_over: gets the ensemble that this server belongs to after a takeover.
+        token, is_super: the two ways to authorise a takeover request.
+        dispatch: runs a member event that did not arrive through the client port's loop.
+        on_client_move: called with this server's old and new server line when a reconfig moves its client ports.
+        on_takeover: called with the ensemble that this server belongs to after a takeover.
 
     Attributes:
-        others: the servers that it talks to now.
-        takeover: this server's part in a takeover, to come or past; None if it has none.
+        peers: the current peers.
+        takeover: this server's part in a future or past takeover, or None.
 
     Raises ConfigError if it cannot listen for other servers.
     """
@@ -90,30 +90,30 @@ class Company:
         certificates: Certificates | None,
         token: str,
         is_super: Authenticate,
-        tells: Callable[[Callable[[], None]], None],
-        moves_clients: Callable[[Member, Member], None],
-        took_over: Callable[[EnsembleConfig], None],
+        dispatch: Callable[[Callable[[], None]], None],
+        on_client_move: Callable[[Member, Member], None],
+        on_takeover: Callable[[EnsembleConfig], None],
     ) -> None:
         self._config = config
         self._member = member
         self._store = store
         self._checkpoints = checkpoints
         self._certificates = certificates
-        self._tells = tells
-        self._moves_clients = moves_clients
-        self._took_over = took_over
+        self._dispatch = dispatch
+        self._on_client_move = on_client_move
+        self._on_takeover = on_takeover
         self.takeover = self._make_participant(token, is_super)
-        self.others = self._meet(config.ensemble)
+        self.others = self._make_peers(config.ensemble)
 
     def attach(self, host: Host, port: ClientPort) -> None:
-        """Have `host` send to the other servers, and the loop of `port` read what they say."""
+        """Make `host` send to the peers, and make the loop of `port` read from them."""
         self._host, self._port = host, port
         host.meet(self.others)
         for descriptor, ready in self.others.sources.items():
             port.add_source(descriptor, ready)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Talk to the other servers until cancelled, through a takeover if one comes."""
+        """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""
         takeover, successor = self.takeover, self._config.ensemble and self._config.ensemble.successor
         async with trio.open_nursery() as nursery:
             await nursery.start(self.others.run)
@@ -121,10 +121,10 @@ class Company:
             if takeover is not None and successor is None:
                 nursery.start_soon(takeover.watch_old)
             elif takeover is not None:
-                # Import it now, or clients would wait for that during the takeover.
+                # Import this now, so that clients do not wait for the import during the takeover.
                 await trio.to_thread.run_sync(import_module, "zkstore.server.member.neighbours")
                 await takeover.run()
-                self._tells(takeover.commit_rest)
+                self._dispatch(takeover.commit_rest)
                 self._member.hand_over(retires=True)
                 nursery.cancel_scope.cancel()
         if takeover is None or successor is None:
@@ -132,10 +132,10 @@ class Company:
         await self._take_over(takeover, successor)
         async with trio.open_nursery() as nursery:
             await nursery.start(self.others.run)
-            self._tells(self._member.start)
+            self._dispatch(self._member.start)
             nursery.start_soon(takeover.watch_old)
 
-    def _meet(self, ensemble: EnsembleConfig | None) -> Companions:
+    def _make_peers(self, ensemble: EnsembleConfig | None) -> Companions:
         if ensemble is None:
             return NoNeighbours()
         if ensemble.is_apaches:
@@ -145,8 +145,8 @@ class Company:
                 self._member,
                 self._checkpoints,
                 ensemble,
-                tells=self._tells,
-                notes=lambda task: self._host.note(task),
+                dispatch=self._dispatch,
+                record=lambda task: self._host.note(task),
                 certificates=self._certificates,
                 takeover=self.takeover if ensemble.successor is not None else None,
             )
@@ -158,13 +158,13 @@ class Company:
             self._checkpoints,
             ensemble,
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),
-            tells=self._tells,
-            moves_clients=self._moves_clients,
-            overrules=lambda members_crc: self._host.note(Overrule(members_crc)),
+            dispatch=self._dispatch,
+            on_client_move=self._on_client_move,
+            on_lines_outdated=lambda members_crc: self._host.note(Overrule(members_crc)),
             certificates=self._certificates,
         )
 
-    # --- a takeover -------------------------------------------------------------------------------
+    # --- takeover ---------------------------------------------------------------------------------
 
     def _make_participant(self, token: str, is_super: Authenticate) -> TakeoverParticipant | None:
         ensemble = self._config.ensemble
@@ -173,21 +173,24 @@ class Company:
         from zkstore.takeover.participant import TakeoverParticipant
 
         if ensemble.successor is not None:
-            # If the port is taken, fail at the start, not in the takeover.
+            # If the port is in use, fail now and not during the takeover.
             for listener in boot.open_peer_port(ensemble.successor, ensemble.successor.me):
                 listener.socket.close()
         return TakeoverParticipant(
             self._member,
             self._store,
             ensemble,
-            tells=self._tells,
+            dispatch=self._dispatch,
             token=token,
             is_super=is_super,
             make_tls=self._client_tls,
         )
 
     def _client_tls(self) -> ssl.SSLContext | None:
-        """For calls at the other new servers' client ports, which are set up like this one's. Raises ConfigError."""
+        """Return the TLS context for calling the other new servers' client ports, if needed. Raises ConfigError.
+
+        Those ports are configured like this server's.
+        """
         if self._config.client_port is not None:
             return None
         from zkstore.net.certificates import load_context
@@ -195,7 +198,7 @@ class Company:
         return load_context(tls_settings(self._config), dials=True)
 
     async def _take_over(self, takeover: TakeoverParticipant, ensemble: EnsembleConfig) -> None:
-        """Leave Apache's ensemble, and become a member of `ensemble`."""
+        """Leave the Apache ensemble, and become a member of `ensemble`."""
         replica = self._member.replica
         replica.part(True)
         while self._host.disk.is_busy:
@@ -206,6 +209,6 @@ class Company:
         finally:
             self._checkpoints.go_on(replica.tree)
         boot.begin_own(self._config, ensemble, self._store, self._member)
-        self.others = self._meet(ensemble)
+        self.others = self._make_peers(ensemble)
         self.attach(self._host, self._port)
-        self._took_over(ensemble)
+        self._on_takeover(ensemble)

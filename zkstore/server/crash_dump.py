@@ -1,12 +1,12 @@
-"""What a server saves before it ends on a broken invariant, so that you can find the cause.
+"""The crash dump that a server saves before it stops on a broken invariant.
 
     broken-2026-11-24T20-45-12.345-I15/   in the data directory
-        data.mdb     the tree as it was in memory: `zkstore inspect` reads it, and `zkstore diff` shows where it differs
-                     from the directory itself, or from another server
-        facts.json   the sentence that the log has, and what the member knew; of a mistake in the program its traceback
+        data.mdb     the in-memory tree. `zkstore inspect` reads it, and `zkstore diff` compares it with the data
+                     directory or with another server
+        facts.json   the logged error, the member's state and, for an unexpected exception, the traceback
 
-Starts leave it alone. There are three at most: a server that is started again and again must not fill the disk, and
-the first ones tell most.
+A restart does not touch the dumps. Only the first three are kept: they are the most informative, and a server in a
+crash loop must not fill the disk.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from zkstore.version import VERSION
 logger = logging.getLogger(__name__)
 
 MISTAKES: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
-"""The exceptions that mean a bug in this program if nothing catches them."""
+"""The exceptions that indicate a bug in zkstore if nothing catches them."""
 
 _E = TypeVar("_E", bound=Exception)
 
@@ -43,24 +43,24 @@ _KEPT_MAX: Final = 3
 _BATCH_ZNODES: Final = 10_000
 
 
-def as_broken(mistakes: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[InvariantError]:
-    """Treat bugs as broken invariants, since anything may be wrong after one. `zxid` is the tree's."""
+def as_broken(bugs: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[InvariantError]:
+    """Convert bugs to broken invariants, since no state can be trusted after one. `zxid` is the tree's zxid."""
     errors = []
-    for mistake in _leaves(mistakes):
-        place = traceback.extract_tb(mistake.__traceback__)[-1]
-        what = " ".join(f"{type(mistake).__name__}: {mistake}".split()).removesuffix(":")
+    for bug in _leaves(bugs):
+        place = traceback.extract_tb(bug.__traceback__)[-1]
+        what = " ".join(f"{type(bug).__name__}: {bug}".split()).removesuffix(":")
         error = InvariantError(_PROGRAM, zxid, f"{what} ({Path(place.filename).name}, line {place.lineno})")
-        error.__cause__ = mistake
+        error.__cause__ = bug
         errors.append(error)
-    return ExceptionGroup("mistakes in this program", errors)
+    return ExceptionGroup("unexpected exceptions", errors)
 
 
 def keep(
     broken: BaseExceptionGroup[InvariantError], store: Store, recovered: Tree, member: StateMachine | None
 ) -> None:
-    """Save what is known in the data directory, and have each error say where that is.
+    """Save a crash dump in the data directory, and record its location in each error.
 
-    `member` is None where there was not yet any: then there is only the tree that was recovered.
+    `member` is None if the error happened before the member was created. Then only the recovered tree is saved.
     """
     errors = list(_leaves(broken))
     where = _save(errors[0], store, recovered, member)
@@ -80,7 +80,7 @@ def _save(error: InvariantError, store: Store, recovered: Tree, member: StateMac
     root = store.directory.root
     others = list(root.glob(f"{BROKEN_PREFIX}*"))
     if len(others) >= _KEPT_MAX:
-        return f"{root}, where {BROKEN_PREFIX}* holds that of {len(others)} earlier ends; remove those you do not need"
+        return f"{root}, where {BROKEN_PREFIX}* holds {len(others)} earlier crash dumps; remove those you do not need"
     when = datetime.now().isoformat(timespec="milliseconds").replace(":", "-")
     path = root / f"{BROKEN_PREFIX}{when}-{error.invariant.replace(' ', '-')}"
     try:
@@ -94,8 +94,8 @@ def _save(error: InvariantError, store: Store, recovered: Tree, member: StateMac
     except StorageError as failure:
         shutil.rmtree(path, ignore_errors=True)
         if error.__cause__ is not None:
-            logger.error("where it happened", exc_info=error.__cause__)
-        return f"the log in {root} alone, for the tree could not be saved: {failure}"
+            logger.error("traceback of the failure", exc_info=error.__cause__)
+        return f"only the log in {root}, because the tree could not be saved: {failure}"
     return f"{path}, and in the log in {root}"
 
 
@@ -109,7 +109,7 @@ def _write_tree(path: Path, tree: Tree, crc: int) -> None:
 
 
 def _facts(error: InvariantError, tree: Tree, member: StateMachine | None) -> dict[str, Any]:
-    """Zxids and digests are in hexadecimal, as everywhere."""
+    """Return the content of facts.json. Zxids and digests are hexadecimal."""
     facts: dict[str, Any] = {
         "version": VERSION,
         "invariant": error.invariant,

@@ -1,7 +1,7 @@
-"""How many files and sockets this process may have open, and how many of them clients may take.
+"""Divides the process's file descriptor limit between clients, HTTP and the server's own files.
 
-If connections took the last one, no checkpoint and no snapshot could be written, and a server that cannot write stops.
-So too many clients would end it for all.
+If connections used the last descriptor, the server could write no checkpoint or snapshot, and a server that cannot
+write stops. Without a reserve, too many clients would take it down for everyone.
 """
 
 from __future__ import annotations
@@ -11,28 +11,28 @@ from typing import Final, NamedTuple
 
 from zkstore import system
 
-_KEPT: Final = 64
-"""For the log, the checkpoint, a snapshot under way and what the interpreter opens now and then; some 20 are usual."""
+_RESERVED: Final = 64
+"""Descriptors reserved for the log, the checkpoint, a snapshot and the interpreter. About 20 are normally in use."""
 
 _HTTP_CONNECTIONS_MIN: Final = 8
 _HTTP_CONNECTIONS_MAX: Final = 256
 
 _UNLIMITED: Final = 1 << 20
-"""As many as epoll is ever asked about, where the system sets no limit."""
+"""The limit to assume if the system sets none."""
 
 
 def raise_limit() -> None:
-    """Ask for as many as the system allows this process; shells give 1024 where 500,000 are allowed."""
+    """Raise the soft limit as far as the system allows. Shells often set it to 1024, far below the hard limit."""
     system.raise_open_files_limit()
 
 
 def open_count() -> int | None:
-    """How many are open; None where the system does not tell."""
+    """Return the number of open descriptors, or None if the system does not report it."""
     return system.open_files_count()
 
 
 class HttpBounds(NamedTuple):
-    """How many connections each HTTP port may have, and how many sessions the page, which take two descriptors each."""
+    """The connection limit of each HTTP port, and the limit on web UI sessions, which take two descriptors each."""
 
     admin_connections: int
     metrics_connections: int
@@ -40,20 +40,20 @@ class HttpBounds(NamedTuple):
 
 
 def http_bounds() -> HttpBounds:
-    """HTTP's share. Clients cannot take it, so probes are answered however many of them there are."""
-    raise_limit()  # The HTTP ports open before the server does.
+    """Return HTTP's share. Clients cannot use it, so health probes still work when clients hit their limit."""
+    raise_limit()  # The HTTP ports open before the server raises the limit.
     return _http_bounds(_limit())
 
 
 def connections_bound() -> int:
-    """How many client connections leave enough descriptors for the rest."""
+    """Return how many client connections still leave enough descriptors for everything else."""
     limit = _limit()
     http = _http_bounds(limit)
-    return max(limit - _KEPT - http.admin_connections - http.metrics_connections - 2 * http.sessions, limit // 2)
+    return max(limit - _RESERVED - http.admin_connections - http.metrics_connections - 2 * http.sessions, limit // 2)
 
 
 def _http_bounds(limit: int) -> HttpBounds:
-    """Together an eighth of the limit."""
+    """Return bounds that add up to about an eighth of the limit."""
     most = min(max(limit // 16, _HTTP_CONNECTIONS_MIN), _HTTP_CONNECTIONS_MAX)
     return HttpBounds(most, most // 2, most // 4)
 

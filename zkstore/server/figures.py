@@ -1,6 +1,6 @@
-"""What a running server can tell about itself, as records; `view.ServerView` hands them out.
+"""The records in which `view.ServerView` reports a running server's stats.
 
-Paths are bytes, session ids signed, times ms, as everywhere.
+Paths are bytes, session ids are signed, and times are in milliseconds.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from zkstore.zab.membership import Membership
 
 
 class Overview(NamedTuple):
-    """The server in ten numbers, cheap at any time.
+    """A server's main stats, as `srvr` shows them. They are cheap to compute.
 
     Attributes:
-        latency_min_ms, latency_avg_ms, latency_max_ms: from a request's arrival to its answer, since the last reset.
+        latency_min_ms, latency_avg_ms, latency_max_ms: from a request's arrival to its reply, since the last reset.
         received, sent: frames since the last reset.
-        connections: client connections, the asking one included.
-        outstanding: requests received and not answered.
+        connections: client connections, including the one that requests the stats.
+        outstanding: requests that were received and have no reply yet.
         mode: standalone, leader, follower, observer or read-only; looking while there is no leader.
     """
 
@@ -36,14 +36,14 @@ class Overview(NamedTuple):
 
 
 class SessionFigures(NamedTuple):
-    """What a connection with a session adds to its line in `cons`.
+    """The stats that `cons` adds for a connection with a session.
 
     Attributes:
-        last_operation: four letters, SESS PING CREA DELE EXIS GETD SETD and so on; NA after a reset.
-        established_ms: wall clock when the connection was made.
-        last_cxid: xid of the last ordinary request; negative if none was seen.
-        last_zxid: of the last answer; -1 after a reset.
-        last_response_ms: monotonic clock of the last answer; 0 after a reset.
+        last_operation: a code such as SESS, PING, CREA, DELE, EXIS, GETD or SETD; NA after a reset.
+        established_ms: wall clock time at which the connection was opened.
+        last_cxid: the xid of the last ordinary request; negative if there was none.
+        last_zxid: the zxid in the last reply; -1 after a reset.
+        last_response_ms: monotonic time of the last reply; 0 after a reset.
     """
 
     session_id: int
@@ -60,14 +60,14 @@ class SessionFigures(NamedTuple):
 
 
 class ConnectionFigures(NamedTuple):
-    """One client connection.
+    """The stats of one client connection.
 
     Attributes:
-        interest: 1 waits to read, 4 to write, 5 both, 0 neither, as the one that asks by a four-letter word.
-        queued: answers that wait to be sent.
-        expires_ms: wall clock at which it will be closed if nothing comes.
-        session: None as long as there is no session.
-        is_secure: whether it speaks TLS.
+        interest: the awaited events: 1 read, 4 write, 5 both, 0 neither (as for a four-letter word).
+        queued: replies that are waiting to be sent.
+        expires_ms: wall clock time at which the connection is closed if it stays idle.
+        session: None until the connection has a session.
+        is_secure: whether it uses TLS.
     """
 
     host: str
@@ -82,14 +82,14 @@ class ConnectionFigures(NamedTuple):
 
 
 class ExpiryBucket(NamedTuple):
-    """The sessions that expire together if nothing is heard of them; `expires_ms` by the wall clock."""
+    """The sessions that expire together at the wall clock time `expires_ms` if their clients stay silent."""
 
     expires_ms: int
     session_ids: Collection[int]
 
 
 class WatchTotals(NamedTuple):
-    """Data watches, as `wchs` counts them: child watches are not among them."""
+    """The totals that `wchs` shows. They count data watches only, not child watches."""
 
     connections: int
     paths: int
@@ -97,7 +97,7 @@ class WatchTotals(NamedTuple):
 
 
 class LearnerFigures(NamedTuple):
-    """What a leader knows of one server that learns from it."""
+    """A leader's stats for one learner."""
 
     server_id: int
     is_voter: bool
@@ -107,13 +107,13 @@ class LearnerFigures(NamedTuple):
 
 
 class EnsembleFigures(NamedTuple):
-    """One member of an ensemble that serves.
+    """The ensemble's state as seen by one serving member.
 
     Attributes:
-        epoch: that of the leader, which is `leader_id`.
-        logged_zxid: the end of this server's log, on disk.
-        pending_syncs: syncs of clients here that wait.
-        proposal_bytes: of the proposals since it leads, the (last, least, most) size; -1 before the first one.
+        epoch: the epoch of the current leader, `leader_id`.
+        logged_zxid: the last zxid in this server's log on disk.
+        pending_syncs: sync requests of this server's clients that are still waiting.
+        proposal_bytes: the (last, min, max) proposal size since it became leader; -1 before the first proposal.
         learners: empty except on the leader.
         members: the configuration in effect.
     """
@@ -129,35 +129,37 @@ class EnsembleFigures(NamedTuple):
 
     @property
     def synced_followers(self) -> int:
-        """The learners that are in sync and vote."""
+        """The number of voting learners that are in sync."""
         return sum(learner.is_in_step and learner.is_voter for learner in self.learners)
 
     @property
     def synced_observers(self) -> int:
-        """The learners that are in sync and are configured as observers."""
+        """The number of configured observers that are in sync."""
         return sum(learner.is_in_step and learner.server_id in self.members.observers for learner in self.learners)
 
     @property
     def synced_non_voting_followers(self) -> int:
-        """The other learners that are in sync: a reconfig has yet to make them voters."""
+        """The number of other learners that are in sync. A reconfig has yet to make them voters."""
         return sum(learner.is_in_step for learner in self.learners) - self.synced_followers - self.synced_observers
 
     def lag_of(self, learner: LearnerFigures) -> int:
-        """The txns of this epoch that a learner has not acknowledged. Those of earlier epochs cannot be counted: zxids
-        do not say how many there were."""
+        """Return how many txns of this epoch a learner has not acknowledged.
+
+        Txns of earlier epochs are left out, because zxids do not reveal how many there were.
+        """
         begin = zxids.make(self.epoch, 0)
         return max(0, max(self.logged_zxid, begin) - max(learner.acked_zxid, begin))
 
 
 class DirectorySizes(NamedTuple):
-    """Bytes of the files of the data directory and of the log."""
+    """The size in bytes of the data files and of the log."""
 
     data_bytes: int
     log_bytes: int
 
 
 class QuotaFigures(NamedTuple):
-    """The quotas at and below a znode under the root; -1 is no limit."""
+    """Quota usage and limits at and below one top-level znode. -1 means no limit."""
 
     znodes: int
     znodes_max: int
@@ -166,7 +168,7 @@ class QuotaFigures(NamedTuple):
 
 
 class LastSnapshot(NamedTuple):
-    """The newest whole copy of the tree on disk; `time_s` is the wall clock when it was finished."""
+    """The newest snapshot on disk. `time_s` is the wall clock time at which it was completed."""
 
     zxid: int
     time_s: int

@@ -1,8 +1,8 @@
-"""What only the first process of a container has to do.
+"""The extra duties of a server that runs as PID 1 in a container: handling signals and reaping orphans.
 
-The system ignores every signal that would by default end the first process of a PID namespace, even its own: `docker
-stop` would wait in vain and then kill it. That process also inherits all orphans. `docker exec` leaves some, and each
-keeps its process id until it is reaped.
+The kernel does not apply default signal actions to PID 1 of a namespace, even for signals that it sends itself. Without
+a handler, `docker stop` would time out and then kill the server. PID 1 also inherits all orphans. `docker exec` leaves
+some behind, and each holds a process id until it is reaped.
 """
 
 from __future__ import annotations
@@ -15,41 +15,41 @@ from typing import Final
 
 from zkstore import system
 
-_FIRST: Final = 1
-_LOOK_S: Final = 1.0  # code that started a process reaps it much sooner
-_BY_SIGNAL: Final = 128  # and its number: the exit code that shells tell of one
+_INIT_PID: Final = 1
+_REAP_INTERVAL_S: Final = 1.0  # The poll interval. Code that started a child reaps it much sooner than this.
+_SIGNAL_EXIT_BASE: Final = 128  # Shells report death by a signal as this number plus the signal's.
 
 
 def heed_signals() -> None:
-    """Let SIGTERM end this process from now on as it would end any other; elsewhere it does already."""
-    if os.getpid() == _FIRST:
-        signal.signal(signal.SIGTERM, _end)
+    """Make SIGTERM terminate this process if it is PID 1. Any other process terminates by default."""
+    if os.getpid() == _INIT_PID:
+        signal.signal(signal.SIGTERM, _exit_on_signal)
 
 
 def ending() -> Callable[[int, object], None] | signal.Handlers:
-    """A handler for signals that are to end this process at once, whatever it does."""
-    return _end if os.getpid() == _FIRST else signal.SIG_DFL
+    """Return a signal handler that terminates this process immediately."""
+    return _exit_on_signal if os.getpid() == _INIT_PID else signal.SIG_DFL
 
 
-def _end(number: int, _: object) -> None:
-    os._exit(_BY_SIGNAL + number)
+def _exit_on_signal(number: int, _: object) -> None:
+    os._exit(_SIGNAL_EXIT_BASE + number)
 
 
 def is_first() -> bool:
-    """Whether this is the first process of its PID namespace."""
-    return os.getpid() == _FIRST
+    """Return whether this is PID 1 of its namespace."""
+    return os.getpid() == _INIT_PID
 
 
 async def reap() -> None:
     """Reap the children that no other code waits for, until cancelled."""
-    import trio  # Every command heeds signals, and most do without it.
+    import trio  # Imported lazily: every command imports this module, and most do not need trio.
 
-    left = 0
+    last_seen = 0
     while True:
-        await trio.sleep(_LOOK_S)
+        await trio.sleep(_REAP_INTERVAL_S)
         while ended := system.ended_child():
-            if ended != left:
-                left = ended  # and still there at the next look
+            if ended != last_seen:
+                last_seen = ended  # Reap it only if it is still there at the next poll.
                 break
             with suppress(ChildProcessError):
                 os.waitpid(ended, os.WNOHANG)

@@ -1,14 +1,14 @@
-"""What a caller may do over HTTP: the one rule for the page, the storage API, the admin commands and metrics.
+"""Authorisation of HTTP callers, shared by the web UI, the storage API, the admin commands and metrics.
 
-    znodes                  as their ACLs say, like at the client port
-    writes                  while `/` is open, everybody may try; otherwise a local caller, or one that has logged in
-    admin commands          a local caller, or one with all rights on `/`: so everybody while `/` is open
-    sessions and the past   a local caller, or a known user
-    the whole tree          an admin, or a caller to which every znode is open
+    znodes                  their ACLs decide, as on the client port
+    writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
+    admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
+    sessions and history    a local caller, or a known user
+    the whole tree          an admin, or a caller with access to every znode
 
-Anybody can make up a digest password, so having one opens only the znodes whose ACLs name it. A known user has a
-certificate, a SASL password, or a digest password that the ACL of `/` names. `net.locality` says who is local, and who
-is the owner; the owner is super.
+Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
+certificate, a SASL password, or a digest password that the ACL of `/` names. `net.locality` defines who is local and
+who is the owner. The owner is super.
 """
 
 from __future__ import annotations
@@ -32,16 +32,18 @@ from zkstore.server.view import ServerView
 PathFilter = Callable[[Collection[bytes]], Collection[bytes]]
 
 _ANYBODY: Final = (acls.ip_identity("0.0.0.0"), acls.ip_identity("::"))
-"""An ACL entry that lets these in names nobody in particular."""
+"""An ACL entry that admits these addresses admits everyone, so it does not name an administrator."""
 
 
 class Rights:
-    """The rights of one request's caller at a server that has recovered. `logged_in` is what its cookie stands for.
+    """The permissions of one request's caller, once the server has recovered.
+
+    `logged_in` holds the identities behind the caller's login cookie.
 
     Attributes:
-        proved: its identities beside the address: of a log-in, and of its certificate.
-        has_failed: its header `Authorization` or its certificate was refused, and counts for nothing.
-        asker: the caller as ACLs see it.
+        authenticated: the identities from its login and its certificate, without its IP address.
+        auth_failed: its `Authorization` header or its certificate was rejected, and is ignored.
+        access: the caller's identities, for ACL checks.
     """
 
     def __init__(self, view: ServerView, request: Request, logged_in: Sequence[Identity] = ()) -> None:
@@ -51,94 +53,94 @@ class Rights:
         self._listable: dict[bytes, bool] = {}
         self.has_failed = False
         address = acls.ip_identity(request.acl_address)
-        identities = [address, *(logged_in or self._shown())]
+        identities = [address, *(logged_in or self._presented_identities())]
         if request.certificate is not None:
-            identities += self._proved_by("x509")
+            identities += self._authenticate("x509")
         self._identities = tuple(dict.fromkeys(identities))
         self.proved = self._identities[1:]
         self.asker = HistoryAsker(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
 
-    def _shown(self) -> Sequence[Identity]:
+    def _presented_identities(self) -> Sequence[Identity]:
         if self._request.is_owners:
             return (SUPER,)
         authorization = self._request.headers.get("authorization")
-        return () if authorization is None else self._proved_by(authorization)
+        return () if authorization is None else self._authenticate(authorization)
 
-    def _proved_by(self, authorization: str) -> Sequence[Identity]:
+    def _authenticate(self, authorization: str) -> Sequence[Identity]:
         try:
-            scheme, credential = _parsed(authorization)
+            scheme, credential = _parse_authorization(authorization)
             return self._view.authenticate(scheme, credential, self._request.acl_address, self._request.certificate)
-        except (AuthFailedError, ValueError, ProtocolError):  # the last two: a certificate that names nobody
+        except (AuthFailedError, ValueError, ProtocolError):  # The last two mean a certificate without a name.
             self.has_failed = True
             return ()
 
-    # --- who it is --------------------------------------------------------------------------------
+    # --- who the caller is ------------------------------------------------------------------------
 
     @property
     def is_let_in(self) -> bool:
-        """Whether it gets more than figures. If clients must log in or show a certificate, so must it."""
+        """Whether the caller gets more than stats. If clients need a login or a certificate, so does the caller."""
         return self.asker.is_super or (self._settings.lets_in(self._identities) and not self._lacks_certificate)
 
     @property
     def is_local(self) -> bool:
-        """Whether it has the rights of a caller on the server's machine. These never replace a certificate."""
+        """Whether the caller has the permissions of a local caller. Being local never replaces a certificate."""
         return self._request.is_local and not self._lacks_certificate
 
     @property
     def is_admin(self) -> bool:
-        """Whether it is super, or has all rights on `/` and is named there as an administrator."""
+        """Whether the caller is super, or has all permissions on `/` and is named there as an administrator."""
         named = tuple(entry for entry in self._tree.acl(ROOT) if not acls.allows((entry,), acls.ALL, _ANYBODY))
         is_named = bool(named) and acls.allows(named, acls.ADMIN, self._identities)
         return self.asker.is_super or (is_named and self.has_all_rights_on_root)
 
     @property
     def has_all_rights_on_root(self) -> bool:
-        """What ZooKeeper's AdminServer demands. Everybody has them while `/` is open."""
+        """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `/` is open."""
         return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self._identities, self._settings.any_sasl_user)
 
     @property
     def _lacks_certificate(self) -> bool:
-        """Where every client needs a certificate, only a known user's log-in stands in for one."""
+        """Whether clients need a certificate, and the caller has neither one nor a known user's login."""
         is_needed = self._config.client_port is None and self._config.tls_client_auth is ClientAuth.NEED
         return is_needed and not self._is_known_by([self._tree.acl(ROOT)])
 
     def _is_known_by(self, some_acls: Iterable[tuple[Acl, ...]]) -> bool:
-        """Whether it has proved an identity that cannot be made up; a digest user has to stand in one of the ACLs."""
+        """Return whether the caller has an identity that cannot be made up. A digest user must appear in an ACL."""
         if any(each.scheme != "digest" for each in self.proved):
             return True
         return bool(self.proved) and any((entry.scheme, entry.id) in self.proved for acl in some_acls for entry in acl)
 
-    # --- what it may do ---------------------------------------------------------------------------
+    # --- what the caller may do -------------------------------------------------------------------
 
     @property
     def may_write(self) -> bool:
-        """Whether its writes are tried at all. The ACLs decide then."""
+        """Whether the caller may attempt writes at all. ACLs still apply to each write."""
         return self.is_let_in and (self.is_local or bool(self.proved) or self.has_all_rights_on_root)
 
     @property
     def may_run_commands(self) -> bool:
-        """Whether it gets the admin commands that list or reset something."""
+        """Whether the caller may run the admin commands that list or reset something."""
         return self.is_local or (self.is_let_in and self.has_all_rights_on_root)
 
     @property
     def is_trusted(self) -> bool:
-        """Whether the page shows it sessions, users and the past."""
+        """Whether the web UI shows the caller sessions, users and history."""
         return self.is_local or self.is_admin or self._is_known_by([self._tree.acl(ROOT)])
 
     def may_copy(self, acl: tuple[Acl, ...]) -> bool:
-        """Whether a client gets all of a znode with this ACL: the data, and the digests in the ACL."""
+        """Return whether the caller may read all of a znode with this ACL, including the digests in the ACL."""
         has_digests = any(entry.scheme == "digest" for entry in acl)
         return self.asker.may(acls.READ, acl) and (not has_digests or self.asker.may(acls.ADMIN, acl))
 
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
-        """Whether a client may do with a znode all that a restore does. That leaves ZooKeeper's own znodes alone."""
+        """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
         is_open = acls.allows_all(acl, acls.ALL, self._identities, self._settings.any_sasl_user)
         return is_open or self._settings.skip_acl or is_zookeepers(path)
 
     async def demand_known_name(self) -> None:
-        """Call this before any change. Raises HttpError where a foreign page may be behind it (`net.http.guard`).
+        """Raise HttpError if the request may come from another website (see `net.http.guard`).
 
-        Such a page can make up a password, but it has none that an ACL names.
+        Call this before any change. Such a website can make up a password, but has none that an ACL names.
         """
         name = self._request.unknown_name
         if not name:
@@ -152,12 +154,12 @@ class Rights:
             )
 
     def path_filter(self) -> PathFilter:
-        """Gives the paths of ephemerals and watches that it sees: those that a client would find by listing."""
+        """Return a filter for the paths of ephemerals and watches. It keeps those that listing would reveal."""
         if self.is_local or self.is_admin:
             return lambda paths: paths
-        return lambda paths: list(filter(self._finds, list(paths)))
+        return lambda paths: list(filter(self._is_visible, list(paths)))
 
-    def _finds(self, path: bytes) -> bool:
+    def _is_visible(self, path: bytes) -> bool:
         if path == ROOT:
             return True
         parent = parent_of(path)
@@ -166,7 +168,10 @@ class Rights:
         return self._listable[parent]
 
     def _may_list_down_to(self, path: bytes) -> bool:
-        """It goes downwards and stops where the tree ends, because a watched path may have any depth."""
+        """Return whether the caller may list every znode from the root down to `path`.
+
+        The walk is top-down and stops at the first missing znode, because a watched path can have any depth.
+        """
         above, end = ROOT, 0
         while above in self._tree.records:
             if not self.asker.may(acls.READ, self._tree.acl(above)):
@@ -179,13 +184,13 @@ class Rights:
         return True
 
 
-def _parsed(authorization: str) -> tuple[str, bytes]:
-    """The scheme and the credential in the header, as ZooKeeper's AdminServer reads it. Raises AuthFailedError.
+def _parse_authorization(authorization: str) -> tuple[str, bytes]:
+    """Parse an `Authorization` header into scheme and credential, as ZooKeeper does. Raises AuthFailedError.
 
-    Browsers and `curl --user` send `Basic`, which counts as digest.
+    Browsers and `curl --user` send `Basic`, which is treated as digest.
     """
     scheme, _, text = authorization.strip().partition(" ")
-    credential = text.strip().encode("latin-1")  # as it came: a password may be UTF-8
+    credential = text.strip().encode("latin-1")  # Recover the raw bytes, because a password may be UTF-8.
     if scheme.lower() == "basic":
         try:
             scheme, credential = "digest", base64.b64decode(credential, validate=True)

@@ -1,7 +1,7 @@
-"""Messages for people and for programs: what the server says on stderr, by the standard `logging`.
+"""Configures the standard `logging` module for the server's output on stderr.
 
-On a terminal a line reads like a sentence; anywhere else it is one JSON object, so that nothing that a
-log collector would have to guess is left to guessing. Facts go into `extra`, not only into the text:
+On a terminal, each record is a readable line. Anywhere else it is one JSON object, so that log collectors need not
+parse text. Put structured values into `extra` as well as into the message:
 
     logger.info("serving %s clients", n, extra={"address": "127.0.0.1:2181"})
 """
@@ -28,9 +28,9 @@ _PRIORITIES: Final = {"DEBUG": 7, "INFO": _INFO, "WARNING": 4, "ERROR": 3, "CRIT
 
 
 def configure(stream: TextIO, level: str | int, environ: Mapping[str, str]) -> None:
-    """Send what is logged from now on to `stream`, in the form that suits it.
+    """Send all further log records to `stream`, as text on a terminal and as JSON elsewhere.
 
-    A second call replaces what the first one set up. `environ` is asked for NO_COLOR, and for systemd's JOURNAL_STREAM.
+    A second call replaces the first one's handler. `environ` supplies NO_COLOR and systemd's JOURNAL_STREAM.
     """
     handler = logging.StreamHandler(stream)
     handler.set_name(_HANDLER_NAME)
@@ -46,7 +46,7 @@ def configure(stream: TextIO, level: str | int, environ: Mapping[str, str]) -> N
 
 
 def _is_journal(stream: TextIO, environ: Mapping[str, str]) -> bool:
-    """Whether systemd reads the stream, and not a file or program that it was led on to."""
+    """Return whether the stream goes to systemd's journal, and was not redirected to a file or a pipe."""
     try:
         status = os.fstat(stream.fileno())
     except (OSError, ValueError):
@@ -55,14 +55,14 @@ def _is_journal(stream: TextIO, environ: Mapping[str, str]) -> bool:
 
 
 class TerminalFormatter(logging.Formatter):
-    """Local time, level, message, and the extra facts as key=value."""
+    """Formats a record as local time, level, message, and the extra fields as key=value."""
 
     def __init__(self, *, with_colour: bool) -> None:
         super().__init__()
         self._with_colour = with_colour
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line; an exception's traceback follows on lines of its own."""
+        """Return one line, followed by the traceback if there is an exception."""
         time = datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
         level = f"{record.levelname:<7}"
         colour = _COLOURS.get(record.levelname) if self._with_colour else None
@@ -76,9 +76,9 @@ class TerminalFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """One object a line: time (UTC, ISO 8601), level, logger, message, then the extra facts.
+    """Formats a record as one line of JSON: time (UTC, ISO 8601), level, logger, message and the extra fields.
 
-    With `with_priority` a line begins as systemd wants it (sd-daemon(3)), for `journalctl -p warning`.
+    With `with_priority`, each line starts with systemd's priority prefix (sd-daemon(3)), for `journalctl -p warning`.
     """
 
     def __init__(self, *, with_priority: bool = False) -> None:
@@ -86,7 +86,7 @@ class JsonFormatter(logging.Formatter):
         self._with_priority = with_priority
 
     def format(self, record: logging.LogRecord) -> str:
-        """An extra fact that JSON has no form for is given as its text."""
+        """Return the JSON line. Extra fields that JSON cannot represent are converted to strings."""
         time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
         fields = {
             "time": time.replace("+00:00", "Z"),

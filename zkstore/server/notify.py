@@ -1,8 +1,8 @@
-"""Telling the service manager how the server is: systemd's notification protocol, for units of `Type=notify`.
+"""Reports the server's state to systemd, for units of `Type=notify`.
 
-Source: sd_notify(3), sd_watchdog_enabled(3). One datagram of KEY=value lines to the Unix socket that NOTIFY_SOCKET
-names; an address that starts with "@" is in Linux's abstract namespace. A unit with WatchdogSec= ends a service that
-does not say often enough that it is alive.
+Source: sd_notify(3), sd_watchdog_enabled(3). Each message is a datagram of KEY=value lines, sent to the Unix socket in
+NOTIFY_SOCKET. An address that starts with "@" is in Linux's abstract namespace. With WatchdogSec=, systemd kills a
+service that does not ping it often enough.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import trio
 logger = logging.getLogger(__name__)
 
 NOTIFY_SOCKET: Final = "NOTIFY_SOCKET"
-"""The environment variable that names the socket; unset where nobody listens."""
+"""The environment variable that names the socket. It is unset if there is no service manager."""
 
 _WATCHDOG_US: Final = "WATCHDOG_USEC"
 _WATCHDOG_PID: Final = "WATCHDOG_PID"
@@ -31,65 +31,64 @@ _STOPPING: Final = "STOPPING=1"
 
 _EXTEND_EVERY_S: Final = 10.0
 _EXTENSION_US: Final = 60_000_000
-_FAREWELL_S: Final = 1.0
+_CLOSE_TIMEOUT_S: Final = 1.0
 
 
 class ServiceManager:
-    """The service manager that started this server, as the environment names it.
+    """A client of the service manager that started this server.
 
-    A thread of its own speaks to it: it can wait where the manager is behind with reading, and it goes on while the
-    server recovers or ends and no loop turns. As long as it sees the process work then, it asks for more time than the
-    unit grants (TimeoutStartSec=, TimeoutStopSec=): a server that is killed in a long start begins again from nothing.
+    A separate thread sends the messages. It can block if the manager is slow to read, and it keeps running during
+    recovery and shutdown, when the event loop does not. During those phases it extends the unit's timeouts
+    (TimeoutStartSec=, TimeoutStopSec=) as long as the process makes progress, because a server that is killed during a
+    long recovery has to start over.
     """
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self._address = environ.get(NOTIFY_SOCKET) or None
-        is_meant = environ.get(_WATCHDOG_PID, str(os.getpid())) == str(os.getpid())
+        is_for_this_process = environ.get(_WATCHDOG_PID, str(os.getpid())) == str(os.getpid())
         microseconds = environ.get(_WATCHDOG_US, "")
-        self._patience_s = int(microseconds) / 1e6 if is_meant and microseconds.isdecimal() else 0.0
-        self._letters: SimpleQueue[tuple[str, ...]] = SimpleQueue()
+        self._watchdog_s = int(microseconds) / 1e6 if is_for_this_process and microseconds.isdecimal() else 0.0
+        self._messages: SimpleQueue[tuple[str, ...]] = SimpleQueue()
         self._thread: Thread | None = None
         if self._address is not None:
-            self._thread = Thread(target=self._talk, args=(self._address,), name="service manager", daemon=True)
+            self._thread = Thread(target=self._send_loop, args=(self._address,), name="service manager", daemon=True)
             self._thread.start()
 
     def ready(self, status: str) -> None:
-        """The server serves; `status` is one line for people, as `systemctl status` shows it."""
-        self._say(_READY, f"STATUS={status}")
+        """Report that the server is ready. `status` is the line that `systemctl status` shows."""
+        self._enqueue(_READY, f"STATUS={status}")
 
     def status(self, status: str) -> None:
         """Replace the line that `systemctl status` shows."""
-        self._say(f"STATUS={status}")
+        self._enqueue(f"STATUS={status}")
 
     def stopping(self) -> None:
-        """An orderly stop has begun."""
-        self._say(_STOPPING)
+        """Report that a graceful shutdown has begun."""
+        self._enqueue(_STOPPING)
 
     async def reassure(self) -> None:
-        """Ping the watchdog twice in each of its periods, as long as the server's loop turns; do nothing if there is
-        none.
-        """
-        while self._address is not None and self._patience_s:
-            self._say("WATCHDOG=1")
-            await trio.sleep(self._patience_s / 2)
+        """Ping the watchdog, if there is one, twice per period for as long as the event loop runs."""
+        while self._address is not None and self._watchdog_s:
+            self._enqueue("WATCHDOG=1")
+            await trio.sleep(self._watchdog_s / 2)
 
     def close(self) -> None:
-        """Stop talking. What was said before is still sent, unless the manager does not read it."""
+        """Stop the thread. Queued messages are still sent, unless the manager does not read them."""
         if self._thread is not None:
-            self._letters.put(())
-            self._thread.join(_FAREWELL_S)
+            self._messages.put(())
+            self._thread.join(_CLOSE_TIMEOUT_S)
 
-    def _say(self, *lines: str) -> None:
+    def _enqueue(self, *lines: str) -> None:
         if self._address is not None:
-            self._letters.put(lines)
+            self._messages.put(lines)
 
-    def _talk(self, address: str) -> None:
-        """Never fails: a server does not stop serving because its manager does not listen."""
+    def _send_loop(self, address: str) -> None:
+        """Send queued messages. Errors are only logged: the server keeps serving if its manager does not listen."""
         work = _work_done()
-        is_busy = True  # By what the manager was told, so that no extension overtakes the news of a stop.
+        is_busy = True  # This follows the messages sent, so that no timeout extension overtakes STOPPING=1.
         while True:
             try:
-                lines = self._letters.get(timeout=_EXTEND_EVERY_S)
+                lines = self._messages.get(timeout=_EXTEND_EVERY_S)
             except Empty:
                 before, work = work, _work_done()
                 if not is_busy or work == before:
@@ -104,11 +103,11 @@ class ServiceManager:
                 with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
                     sender.sendto(text.encode(), "\0" + address[1:] if address.startswith("@") else address)
             except OSError as error:
-                logger.warning("cannot tell the service manager %s at %s: %s", lines[0], address, error)
+                logger.warning("cannot send %s to the service manager at %s: %s", lines[0], address, error)
 
 
 def _work_done() -> tuple[int, ...]:
-    """What grows while this process works or waits for its disk, and not while it hangs."""
+    """Return counters that grow while this process uses the CPU or the disk, but not while it hangs."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     hundredths = int((usage.ru_utime + usage.ru_stime) * 100)
     return hundredths, usage.ru_majflt, usage.ru_inblock, usage.ru_oublock

@@ -1,8 +1,7 @@
-"""Where clients come in: the sockets that a Config asks for, how messages name them, and how they move.
+"""Opens the listening sockets for clients, and moves them after a reconfig.
 
-What this server's own line says of clients counts as the ensemble has agreed on it: at the start where that differs
-from the line that the server was started with, and from the moment at which a reconfiguration changes it. Open
-connections stay.
+The client addresses in this server's committed line take precedence over the line that it was started with, both at
+startup and from the moment a reconfig changes them. Existing connections stay open.
 """
 
 from __future__ import annotations
@@ -25,36 +24,36 @@ PortAddress = tuple[str, int]
 
 
 class Ports(NamedTuple):
-    """The listeners for clients; None for a port that is not open."""
+    """The listeners for clients. A listener is None if its port is not open."""
 
     plain_listener: Listener | None
     secure_listener: Listener | None
 
     @property
     def listeners(self) -> list[Listener]:
-        """Both, as far as they are there."""
+        """The listeners that are open."""
         return [each for each in self if each is not None]
 
     @property
     def plain(self) -> PortAddress | None:
-        """Host and port for plain connections; None if there are none."""
+        """The host and port for plain connections, or None."""
         return None if self.plain_listener is None else self.plain_listener.address
 
     @property
     def secure(self) -> PortAddress | None:
-        """Host and port for TLS; None if there is none."""
+        """The host and port for TLS connections, or None."""
         return None if self.secure_listener is None else self.secure_listener.address
 
     def __str__(self) -> str:
         if self.plain is None:
-            assert self.secure is not None, "a server that listens nowhere"
+            assert self.secure is not None, "a server has at least one client port"
             return f"with TLS at {host_and_port(*self.secure)}"
         text = f"at {host_and_port(*self.plain)}"
         return text if self.secure is None else f"{text}, with TLS at {host_and_port(*self.secure)}"
 
 
 def open_ports(config: Config) -> Ports:
-    """Listen. Raises ConfigError, and listens nowhere then."""
+    """Open the client ports. If one fails, close the other and raise ConfigError."""
     plain = _listen_plain(config) if config.client_port is not None else None
     secure = None
     if config.secure_client_port is not None:
@@ -71,11 +70,9 @@ def open_ports(config: Config) -> Ports:
 
 
 def as_agreed(config: Config, started_with: Member, agreed: Member | None) -> Config:
-    """`config` with the addresses of the `agreed` line where that differs from the line that this server was
-    `started_with`.
+    """Return `config` with the client addresses of the `agreed` line, where they differ from `started_with`.
 
-    A line that names no address says nothing of where a server listens; one that names only a port leaves it at the
-    interface that was chosen for this server.
+    A line without a client address changes nothing. A line with only a port keeps the configured interface.
     """
     if agreed is None:
         return config
@@ -97,37 +94,39 @@ def as_agreed(config: Config, started_with: Member, agreed: Member | None) -> Co
 
 
 def _host(chosen: str, started_with: ClientAddress | None, agreed: ClientAddress) -> str:
-    """The interface that was `chosen` for this server stays where neither line names one: it keeps others out."""
+    """Return the host to listen on. If neither line names one, keep the `chosen` one, which restricts access."""
     named = {agreed.host, ALL_INTERFACES if started_with is None else started_with.host}
     return chosen if named == {ALL_INTERFACES} else agreed.host
 
 
 def move_ports(ports: Ports, before: Config, now: Config) -> tuple[Ports, Config]:
-    """Listen where `now` says: the new ports, and what they listen at. The old sockets that are not among them are to
-    be closed. Where that cannot be, it stays at the old port, and the log says so."""
+    """Listen at the addresses in `now`. Return the new ports and the configuration that is actually in effect.
+
+    The caller closes the old sockets that are not in the result. A port that cannot move stays, and an error is logged.
+    """
     plain, secure = ports
     if (before.client_host, before.client_port) != (now.client_host, now.client_port):
         try:
             plain = _listen_plain(now, ports.plain_listener)
         except ConfigError as error:
-            _stays(ports, error)
+            _log_failed_move(ports, error)
             now = replace(now, client_host=before.client_host, client_port=before.client_port)
     if (before.secure_client_host, before.secure_client_port) != (now.secure_client_host, now.secure_client_port):
         try:
             secure = _listen_secure(now, ports.secure_listener)
         except ConfigError as error:
-            _stays(ports, error)
+            _log_failed_move(ports, error)
             now = replace(
                 now, secure_client_host=before.secure_client_host, secure_client_port=before.secure_client_port
             )
     moved = Ports(plain, secure)
     if moved != ports:
-        logger.info("clients are served %s now, as the reconfiguration says; those connected stay", moved)
+        logger.info("clients are served %s now, after a reconfiguration; existing connections stay open", moved)
     return moved, now
 
 
-def _stays(ports: Ports, error: ConfigError) -> None:
-    logger.error("clients are still served %s, not where the reconfiguration says. %s", ports, error)
+def _log_failed_move(ports: Ports, error: ConfigError) -> None:
+    logger.error("clients are still served %s, not at the reconfigured address. %s", ports, error)
 
 
 # --- listening ------------------------------------------------------------------------------------
@@ -161,8 +160,8 @@ def _advice(config: Config, port: int, error: OSError, *, is_secure: bool) -> st
     key, flag = ("secureClientPort", "--secure-client-port") if is_secure else ("clientPort", "--client-port")
     other = f"hoose another {key} ({flag}; 0 picks a free one)"
     if error.errno == errno.EADDRINUSE:
-        namesake = config.other_setting_with_port(key, port)
-        cause = f"{namesake} is {port}, too." if namesake else "Is another server running there?"
+        conflict = config.other_setting_with_port(key, port)
+        cause = f"{conflict} is {port}, too." if conflict else "Is another server running there?"
         return f"{cause} C{other}"
     if error.errno == errno.EACCES:
         return f"Ports below 1024 need root or CAP_NET_BIND_SERVICE. C{other}"

@@ -1,10 +1,10 @@
-"""One server as a process: the signals that it obeys, the line that it says when it serves, and its service manager.
+"""Runs one server as a process: handles signals, announces readiness, and notifies systemd.
 
-SIGTERM, SIGINT   stop in order; a second one ends the process at once
-SIGHUP            read the files that may change again: TLS and users; stop if it says that the terminal is gone
-SIGQUIT           have the log say what each thread is doing, and go on, as servers in Java do (`kill -3`)
+SIGTERM, SIGINT   shut down gracefully; a second signal exits immediately
+SIGHUP            reload the TLS files and the users file; shut down if the terminal has closed
+SIGQUIT           log the stack of each thread and continue, like a JVM (`kill -3`)
 
-Before it serves there is nothing to bring to an end: SIGTERM and SIGINT end it at once.
+During recovery there is nothing to finish, so SIGTERM and SIGINT exit immediately.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from zkstore.version import VERSION
 logger = logging.getLogger(__name__)
 
 UNTIL_STDIN_ENDS: Final = "--until-stdin-ends"
-"""The flag that asks for `end_with_stdin`."""
+"""The flag that enables `stop_on_stdin_eof`."""
 
-_STOP_S: Final = 4.5
+_SHUTDOWN_TIMEOUT_S: Final = 4.5
 
 Beside = Callable[[Config], AbstractAsyncContextManager[Callable[[Service], None]]]
-"""What a higher room has run as long as the process does; it gets the server as soon as there is one."""
+"""Services of a higher layer that run for the life of the process. Their callback gets the recovered service."""
 
 
 @asynccontextmanager
 async def nothing(_: Config) -> AsyncIterator[Callable[[Service], None]]:
-    """Runs beside a server that is alone in its process."""
+    """Run no side services."""
     yield lambda _: None
 
 
@@ -52,33 +52,35 @@ async def serve(
     leave: Callable[[], None] | None = None,
     beside: Beside = nothing,
 ) -> None:
-    """Serve until a signal says to stop. `announce` gets one line when it serves.
+    """Serve until a signal stops the server. `announce` is called with one line once it is serving.
 
-    `leave` ends the process, as it is: when all is done, but also when that takes too long, as nothing is lost by it.
+    `leave` exits the process without cleanup. It is called after the shutdown, and also if the shutdown takes too long,
+    since that loses no data.
     """
     manager = ServiceManager(os.environ)
     terminals = [stream for stream in range(3) if os.isatty(stream)]
 
-    def is_seen() -> bool:
-        """Whether the terminal is still there. Without it, the server would hold port and directory unseen."""
+    def has_terminal() -> bool:
+        """Return whether the terminal is still open. If not, the server would hold its port and data unnoticed."""
         return all(map(os.isatty, terminals))
 
     def hang_up(number: int, _: object) -> None:
-        """End, unless the user can still see this server."""
-        if not is_seen():
+        """Exit on SIGHUP, unless the terminal is still open."""
+        if not has_terminal():
             signal.signal(number, first_process.ending())
             signal.raise_signal(number)
 
     signal.signal(signal.SIGHUP, hang_up)
-    signal.signal(signal.SIGQUIT, _tell_of_threads)
+    signal.signal(signal.SIGQUIT, _log_stacks)
     try:
         async with (
-            beside(config) as tell_of,
+            beside(config) as attach,
             open_service(config, words_of) as service,
             trio.open_nursery() as nursery,
         ):
-            tell_of(service)
-            # What the second one finds when the receiver has given the signals back, however soon it comes.
+            attach(service)
+            # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
+            # comes.
             signal.signal(signal.SIGINT, first_process.ending())
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 await nursery.start(service.run)
@@ -88,17 +90,19 @@ async def serve(
                     if first_process.is_first():
                         waiting.start_soon(first_process.reap)
                     async for number in signals:
-                        if number == signal.SIGHUP and is_seen():
+                        if number == signal.SIGHUP and has_terminal():
                             service.reload()
                             continue
-                        logger.info("%s: stopping in order; send it again to stop at once", signal.Signals(number).name)
+                        logger.info("%s: shutting down; send it again to exit immediately", signal.Signals(number).name)
                         break
                     waiting.cancel_scope.cancel()
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Shells send another one when their window closes.
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Shells send another SIGHUP when their window closes.
             manager.stopping()
             if leave is not None:
-                with suppress(RuntimeError):  # where no more threads are granted
-                    threading.Thread(target=_leave_in_time, args=(leave,), name="end of the stop", daemon=True).start()
+                with suppress(RuntimeError):  # The system may refuse to create another thread.
+                    threading.Thread(
+                        target=_exit_after_timeout, args=(leave,), name="shutdown timer", daemon=True
+                    ).start()
             service.stop()
         logger.info("stopped")
     finally:
@@ -107,23 +111,29 @@ async def serve(
         leave()
 
 
-def _tell_of_threads(*_: object) -> None:
+def _log_stacks(*_: object) -> None:
     """Log the stack of each thread."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     for ident, frame in sys._current_frames().items():
         logger.info("%s:\n%s", names.get(ident, ident), "".join(traceback.format_stack(frame)).rstrip())
 
 
-def _leave_in_time(leave: Callable[[], None]) -> None:
-    """Docker allows a stop ten seconds, and some setups less. What was acknowledged is in the log by now."""
-    time.sleep(_STOP_S)
-    logger.warning("not all could be written within %g s; the next start takes it from the log", _STOP_S)
+def _exit_after_timeout(leave: Callable[[], None]) -> None:
+    """Exit if the shutdown takes too long. Every acknowledged write is already in the log.
+
+    Docker allows ten seconds for a stop, and some setups allow less.
+    """
+    time.sleep(_SHUTDOWN_TIMEOUT_S)
+    logger.warning("the shutdown did not finish within %g s; the next start replays the log", _SHUTDOWN_TIMEOUT_S)
     leave()
 
 
 def end_with_stdin() -> None:
-    """Have this process get a SIGTERM once its standard input ends. That happens when the process that holds the other
-    side ends, in whatever way. It also works during a start that waits for something."""
+    """Send this process a SIGTERM when its standard input reaches EOF.
+
+    That happens when the process at the other end of the pipe exits for any reason. It also works during a blocked
+    startup.
+    """
 
     def wait() -> None:
         """Read until the input ends, then stop."""
@@ -136,11 +146,11 @@ def end_with_stdin() -> None:
 
 
 async def _announce(service: Service, config: Config, announce: Callable[[str], None], manager: ServiceManager) -> None:
-    tell = manager.ready
+    notify = manager.ready
     if config.ensemble is not None:
-        # `systemctl start` on the first machine must not wait for the servers that are started after it.
+        # Report ready early: `systemctl start` on the first machine must not wait for servers that start later.
         manager.ready("no clients are served until there is a leader")
-        tell = manager.status
+        notify = manager.status
     mode = await service.wait_until_serving()
     announce(f"zkstore {VERSION} serves clients {service.ports}, {mode}, with its data in {config.data_dir.absolute()}")
-    tell(f"serving clients {service.ports}")
+    notify(f"serving clients {service.ports}")

@@ -1,11 +1,11 @@
-"""One server, from start to stop.
+"""Assembles one server from its parts, and runs it from startup to shutdown.
 
-    start   own the data directory, recover the tree, listen, then say that clients may come
-    run     client port, ticker, checkpoints; a storage error ends them all
-    stop    no new clients, finish what the disk has, close connections, checkpoint, leave a note
+    start   lock the data directory, recover the tree, listen, then announce readiness
+    run     client port, ticker, checkpoints; a storage error stops them all
+    stop    stop accepting clients, drain the disk, close connections, checkpoint, record a clean shutdown
 
-The order of the stop is what makes it orderly: nothing is read any more that would have to be answered, everything
-proposed is durable and answered, and the checkpoint spares the next start the replay.
+This order makes the shutdown graceful. No new requests are read, every proposed write is durable and has its reply, and
+the checkpoint saves the next start the replay.
 """
 
 from __future__ import annotations
@@ -56,32 +56,32 @@ logger = logging.getLogger(__name__)
 
 _TICK_S: Final = 0.1
 _TICK_S_MIN: Final = 0.005
-_TICKS_PER_TICK: Final = 10  # of an ensemble's, which may be short
-_LIMIT_EVERY_MS: Final = 1_000
-_TRIM_EVERY_MS: Final = 500
-_LISTINGS_PARTS: Final = 32
-_ROOMY_PARTS: Final = 4
+_WAKEUPS_PER_TICK: Final = 10  # Wake this often per ensemble tick (tickTime), which may be short.
+_LIMIT_CHECK_INTERVAL_MS: Final = 1_000
+_TRIM_INTERVAL_MS: Final = 500
+_LISTINGS_DIVISOR: Final = 32
+_PLENTY_DIVISOR: Final = 4
 
-# A thread that has finished a commit must not wait 5 ms, Python's default, for the interpreter: 0.5 ms doubled the
-# writes/s of 16 clients with 16 requests in flight each.
+# A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
+# the write throughput.
 _SWITCH_INTERVAL_S: Final = 0.0005
 
-# Nearly all that lives long are bytes and dictionaries of bytes, which the collector does not even visit; collecting
-# rarely keeps it from visiting the rest often.
+# Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. High
+# thresholds keep it from scanning the rest too often.
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
 
 WordsOf = Callable[[ServerView], Mapping[bytes, Word]]
-"""Makes the four-letter words for a server; they live in a higher room."""
+"""Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""
 
 
 class Service:
-    """A recovered server that listens; `run` serves until `stop` was called or something failed.
+    """A recovered server that is listening. `run` serves until `stop` is called or something fails.
 
     Attributes:
-        ports: where it listens.
-        token: what proves its owner.
-        company: the other servers that it talks to.
-        clean_note: what to leave in the data directory; None until everything was brought to an end in order.
+        ports: its client ports.
+        token: the token that authenticates its owner.
+        cluster: its connections to the other servers.
+        clean_note: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Service:
         self._store = store
         self._stopping = trio.Event()
         self._tick_s = longest_sleep_s(config)
-        self._next_limit_look_ms = self._next_trim_ms = 0
+        self._next_limit_check_ms = self._next_trim_ms = 0
         self._limit = memory.limit_now()
         self._budget = memory.Budget()
         self.replica = Replica(
@@ -125,15 +125,15 @@ class Service:
                 certificates=certificates,
                 token=self.token,
                 is_super=lambda scheme, credential, address: self.view.is_super(scheme, credential, address),
-                tells=self._tell,
-                moves_clients=self._move_clients,
-                took_over=self._took_over,
+                dispatch=self._dispatch,
+                on_client_move=self._move_clients,
+                on_takeover=self._on_takeover,
             )
         except ConfigError:
             for listener in self.ports.listeners:
                 listener.socket.close()
             raise
-        self.host = Host(self.member, store, self.checkpoints, self.company.others, self._watch_memory)
+        self.host = Host(self.member, store, self.checkpoints, self.company.others, self._check_memory)
         self.port = ClientPort(
             self.replica,
             self.ports.listeners,
@@ -150,18 +150,18 @@ class Service:
         )
         self.port.add_source(self.host.disk.descriptor, self.host.acknowledge)
         self.company.attach(self.host, self.port)
-        if not failpoints.are_armed():  # They count on answers that leave after the commit.
+        if not failpoints.are_armed():  # Failpoints rely on replies being sent after the commit.
             self.replica.send_early = self.port.send_early
         self.history: HistoryService | None = None
         if config.history_enabled:
-            # Imported here, so that a server without history starts sooner.
+            # Imported lazily, so that a server without history starts faster.
             from zkstore.server.history.service import HistoryService
 
             self.history = HistoryService(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
             self.replica.mirrors.key = secrets.token_bytes(16)
         self.forgetting = Forgetting(self.replica, store, self.checkpoints, is_alone=config.ensemble is None)
-        self._catching_up = CatchingUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
-        self.forgetting.readers.append(self._catching_up.look_anew)
+        self._mirror_catch_up = CatchingUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
+        self.forgetting.readers.append(self._mirror_catch_up.look_anew)
         if self.history is not None:
             self.forgetting.readers.append(self.history.look_anew)
         plain, secure = self.ports.plain, self.ports.secure
@@ -180,9 +180,9 @@ class Service:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Where it listens, host and port; without TLS where there is a choice."""
+        """The host and port for clients. The plain port is preferred over the TLS port."""
         address = self.ports.plain or self.ports.secure
-        assert address is not None, "a server that listens nowhere"
+        assert address is not None, "a server has at least one client port"
         return address
 
     async def wait_until_serving(self) -> str:
@@ -191,28 +191,28 @@ class Service:
         return self.company.others.mode
 
     def stop(self) -> None:
-        """Begin the orderly stop; `run` returns when it is done."""
+        """Begin a graceful shutdown. `run` returns when it is complete."""
         self._stopping.set()
 
     def reload(self) -> None:
-        """Read the TLS files and the file of users again, whether they look changed or not."""
+        """Reload the TLS files and the users file, even if they look unchanged."""
         if not self._files:
-            logger.info("there is nothing to reload: TLS is off, and there is no file of users")
+            logger.info("there is nothing to reload: TLS is off, and there is no users file")
         for files in self._files:
             files.refresh(even_if_unchanged=True)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until `stop`. Raises StorageError if the disk cannot be trusted any more, and InvariantError."""
+        """Serve until `stop`. Raises InvariantError, and StorageError if the disk can no longer be trusted."""
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.company.run)
-                self._watch_memory()
-                self._tell(self.member.start)  # Its log lines come before the announcement that it serves.
+                self._check_memory()
+                self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
                 nursery.start_soon(self.port.run)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self.checkpoints.run)
                 nursery.start_soon(self.forgetting.run)
-                nursery.start_soon(self._catching_up.run)
+                nursery.start_soon(self._mirror_catch_up.run)
                 if self.history is not None:
                     nursery.start_soon(self.history.run)
                 for files in self._files:
@@ -224,18 +224,18 @@ class Service:
                 await self.company.others.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()
-        except* crash_dump.MISTAKES as mistakes:
-            raise crash_dump.as_broken(mistakes, self.replica.tree.zxid) from None
+        except* crash_dump.MISTAKES as bugs:
+            raise crash_dump.as_broken(bugs, self.replica.tree.zxid) from None
         finally:
             self.port.close()
             self.company.others.close()
             self.host.disk.close()
 
     async def _finish(self) -> None:
-        """Bring everything under way to its end, then note that it was."""
+        """Finish all outstanding work, then prepare the clean-shutdown marker."""
         self.port.stop_accepting()
         while True:
-            self.port.settle()  # Clients that waited for an answer can go on.
+            self.port.settle()  # Flush replies, so that waiting clients can continue.
             self.host.seal()
             if self.host.disk.is_busy:
                 await trio.lowlevel.wait_readable(self.host.disk.descriptor)
@@ -245,28 +245,28 @@ class Service:
                 break
         self.port.close()
         if self.host.disk.owed:
-            return  # There is no space for what the tree has. The next start hears it from the leader.
+            return  # The disk is too full for the last segments. The leader resends them after the restart.
         tree = self.replica.tree
         await self.checkpoints.write_last()
-        with contextlib.suppress(DiskFullError):  # the next start will note it
+        with contextlib.suppress(DiskFullError):  # The next start records it.
             boot.note_version(self._store, self.member, is_ending=True)
         failpoints.hit("service.before_note")
         self.clean_note = CleanNote(tree.zxid, tree.digest, wall_ms())
 
-    def _tell(self, event: Callable[[], None]) -> None:
-        """Tell the member of something that has happened outside of the port's loop."""
+    def _dispatch(self, event: Callable[[], None]) -> None:
+        """Run a member event that happened outside the client port's loop."""
         self._read_clocks()
         event()
         self.port.settle()
 
     def _move_clients(self, before: Member, now: Member) -> None:
-        """A reconfiguration has changed where this server's clients come in."""
+        """Move the client ports after a reconfig has changed this server's line."""
         self.ports, self._bound = move_ports(self.ports, self._bound, as_agreed(self._bound, before, now))
         self.port.listen_on(self.ports.listeners)
         addresses_file.write(self._bound.data_dir, self.ports, self._bound.ensemble)
         self.view.moved(self._bound)
 
-    def _took_over(self, ensemble: EnsembleConfig) -> None:
+    def _on_takeover(self, ensemble: EnsembleConfig) -> None:
         self._bound = replace(self._bound, ensemble=ensemble)
         self.view.moved(self._bound, self.company.others.role_metrics)
 
@@ -274,14 +274,14 @@ class Service:
         self.member.set_clocks(monotonic_ms(), wall_ms())
 
     async def _tick(self) -> None:
-        """Give the time to the replica and the port, which have no clock of their own."""
+        """Run the periodic work of the member, its peers and the client port, which have no timers of their own."""
         while True:
             await trio.sleep(self.host.next_tick_s(self._tick_s))
             self._read_clocks()
             self.member.tick()
             self.company.others.tick()
             self.host.tick()
-            self._watch_memory()
+            self._check_memory()
             for notice in self.replica.notices:
                 logger.warning("%s", notice)
             self.replica.notices.clear()
@@ -289,18 +289,18 @@ class Service:
             self.host.seal()
             self.port.settle()
 
-    def _watch_memory(self) -> None:
-        """Look at the memory: at each tick, and whenever so much was written that the room may be gone."""
+    def _check_memory(self) -> None:
+        """Check memory use and update the limits. This runs on each tick, and after bursts of writes."""
         replica = self.replica
-        if replica.now_ms >= self._next_limit_look_ms:  # A container's limit may be changed while it runs.
-            self._next_limit_look_ms = replica.now_ms + _LIMIT_EVERY_MS
+        if replica.now_ms >= self._next_limit_check_ms:  # A container's limit can change while it runs.
+            self._next_limit_check_ms = replica.now_ms + _LIMIT_CHECK_INTERVAL_MS
             self._limit = memory.limit_now()
         limit, used = self._limit, memory.resident_bytes()
         if memory.is_scarce(used, limit.own_bytes):
             memory.stop_hoarding()
         allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         if allowance.is_tight and (not replica.is_memory_tight or replica.now_ms >= self._next_trim_ms):
-            self._next_trim_ms = replica.now_ms + _TRIM_EVERY_MS
+            self._next_trim_ms = replica.now_ms + _TRIM_INTERVAL_MS
             memory.give_back()
             used = memory.resident_bytes()
             allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
@@ -308,11 +308,11 @@ class Service:
         replica.reserve_bytes = memory.reserve_bytes(used, limit.whole_bytes)
         replica.arrivals.room_bytes = max(0, limit.growth_bytes - used)
         replica.outstanding_bytes_max = allowance.outstanding_bytes_max
-        replica.listings.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.whole_bytes // _LISTINGS_PARTS)
+        replica.listings.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.whole_bytes // _LISTINGS_DIVISOR)
         self.host.room_bytes = max(0, allowance.room_bytes)
-        # A checkpoint in batches is slower, and a machine that is mostly empty has no need of that.
-        is_roomy = limit.is_machines and used < limit.whole_bytes // _ROOMY_PARTS
-        self._store.checkpoint.batch_bytes_max = None if is_roomy else allowance.batch_bytes_max
+        # Checkpointing in batches is slower, and unnecessary while most of the machine's memory is free.
+        has_plenty = limit.is_machines and used < limit.whole_bytes // _PLENTY_DIVISOR
+        self._store.checkpoint.batch_bytes_max = None if has_plenty else allowance.batch_bytes_max
         if allowance.is_tight != replica.is_memory_tight:
             figures = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
             self._set_tight(allowance.is_tight, figures, allowance.reserved_bytes)
@@ -328,22 +328,22 @@ class Service:
 
 @contextlib.asynccontextmanager
 async def open_service(config: Config, words_of: WordsOf) -> AsyncIterator[Service]:
-    """A server that has recovered and listens. Raises ConfigError and StorageError, having let go of everything."""
+    """Recover a server and open its ports. Raises ConfigError and StorageError, after releasing everything."""
     started_s = time.perf_counter()
     descriptors.raise_limit()
     auth = authentication.load(config)
-    # In a thread, so that probes hear meanwhile that the server lives. Ctrl-C does not wait for it.
+    # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
     store, recovered = await trio.to_thread.run_sync(boot.open_store, config, boot.await_quorum, abandon_on_cancel=True)
     service: Service | None = None
-    at_start = [recovered]  # A leader's tree may replace this one, so nothing here may keep it in memory.
+    at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
     del recovered
     try:
-        _tell_recovery(at_start[0], (time.perf_counter() - started_s) * 1000)
-        _tell_of_extension(config)
+        _log_recovery(at_start[0], (time.perf_counter() - started_s) * 1000)
+        _log_extension(config)
         with memory.limited_to(config.memory_bytes_max):
             service = Service(config, auth, store, at_start[0], words_of)
             at_start.clear()
-            _settle_interpreter()
+            _tune_interpreter()
             yield service
     except* InvariantError as broken:
         if service is not None:
@@ -356,21 +356,21 @@ async def open_service(config: Config, words_of: WordsOf) -> AsyncIterator[Servi
 
 
 def _close(store: Store, note: CleanNote | None) -> None:
-    """Let go of the directory. Without space the note stays away: the next start checks more, and loses nothing."""
+    """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
     try:
         store.close(note)
     except DiskFullError as error:
-        logger.warning("the server could not record its orderly stop, so the next start checks more. %s", error)
+        logger.warning("the server could not record its clean shutdown, so the next start checks more. %s", error)
 
 
 def longest_sleep_s(config: Config) -> float:
-    """From one tick of the replica to the next, at most: tests have containers and TTL znodes reaped in a few ms."""
+    """Return the longest interval between two ticks. Tests reap containers and TTL znodes every few ms."""
     longest_s = min(_TICK_S, max(_TICK_S_MIN, config.container_check_ms / 1000))
-    return longest_s if config.ensemble is None else min(longest_s, config.tick_ms / _TICKS_PER_TICK / 1000)
+    return longest_s if config.ensemble is None else min(longest_s, config.tick_ms / _WAKEUPS_PER_TICK / 1000)
 
 
 def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
-    """The part of `config` that concerns the replica."""
+    """Extract the replica's settings from `config`."""
     return ReplicaSettings(
         server_id=1 if config.ensemble is None else config.ensemble.server_id,
         tick_ms=config.tick_ms,
@@ -404,16 +404,16 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
     )
 
 
-def _settle_interpreter() -> None:
-    """Python's own knobs, set once the tree is loaded."""
+def _tune_interpreter() -> None:
+    """Tune the GIL and the garbage collector, once the tree is loaded."""
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     gc.collect()
     gc.freeze()
     gc.set_threshold(*_GC_THRESHOLDS)
 
 
-def _tell_of_extension(config: Config) -> None:
-    """pip hides what the build says, so this is where people learn that the extension is missing."""
+def _log_extension(config: Config) -> None:
+    """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state = quick.state(is_wanted=config.compiled)
     if state in (quick.ExtensionState.STALE, quick.ExtensionState.BROKEN):
         logger.warning("the server runs %s%s", quick.MEANINGS[state], quick.error and f" ({quick.error})")
@@ -421,7 +421,7 @@ def _tell_of_extension(config: Config) -> None:
         logger.info("the server runs %s", quick.MEANINGS[state])
 
 
-def _tell_recovery(recovered: Recovered, took_ms: float) -> None:
+def _log_recovery(recovered: Recovered, took_ms: float) -> None:
     tree, report = recovered.tree, recovered.report
     for warning in report.warnings:
         logger.warning("%s", warning)

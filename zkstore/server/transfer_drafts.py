@@ -1,6 +1,6 @@
-"""What a command over HTTP makes or reads in the data directory, and removes when it is done.
+"""The temporary files that the HTTP commands `snapshot` and `restore` keep in the data directory.
 
-A server that ends meanwhile leaves it there, as large as the tree may be; the next start removes it.
+They can be as large as the tree. If the server stops during such a command, the next start removes them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ RESTORE: Final = ".restore-from-http"
 
 
 def remove_left(data_dir: Path) -> None:
-    """Call this only while you hold the directory's lock; otherwise another server may be using the files."""
+    """Remove leftover files. The caller must hold the directory's lock, or another server may be using them."""
     shutil.rmtree(data_dir / SNAPSHOT, ignore_errors=True)
     with suppress(OSError):
         (data_dir / RESTORE).unlink()

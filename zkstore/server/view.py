@@ -1,7 +1,7 @@
-"""What a running server tells about itself: the records of `figures`, from the replica, the store and the client port.
+"""The view through which the four-letter words, the metrics and the web UI inspect a running server.
 
-The four-letter words, the metrics and the page reach a server through this view. Each method gives what one answer
-needs, so costly figures are worked out only on request.
+It builds the records in `stats` from the replica, the store and the client port. Each method returns what one response
+needs, so expensive stats are computed only on request.
 """
 
 from __future__ import annotations
@@ -78,27 +78,27 @@ _OPERATION_CODES: Final[dict[int, str]] = {
     Opcode.WHO_AM_I: "HOMI",
     Opcode.CLOSE_SESSION: "CLOS",
 }
-"""The last operation of a connection as the word `cons` prints it."""
+"""The codes that `cons` prints for a connection's last operation."""
 
 
 class DiskFigures(Protocol):
-    """What is counted where segments are written."""
+    """The stats of the log writer."""
 
     sync_ms: Summary
 
 
 class ServerView:
-    """One running server, for the code that shows its figures.
+    """One running server, as seen by the code that reports its stats.
 
-    While it does not serve, only `config`, `is_serving`, `is_read_only` and the attributes may be asked for.
+    While the server is not serving, only `config`, `is_serving`, `is_read_only` and the attributes may be used.
 
     Attributes:
         role_metrics: None on a standalone server.
-        started_ms: by the replica's monotonic clock.
+        started_ms: the start time, on the replica's monotonic clock.
         trace_mask: set by stmk and read by gtmk; it has no effect.
-        stalls_ms: how late the server's loop ran.
-        recovery_ms, recovered_txns: how long the start took, and how many txns it replayed.
-        transfers: snapshots and restores over HTTP that were refused or failed, by the name of the metric.
+        stalls_ms: how late the server's event loop ran.
+        recovery_ms, recovered_txns: how long recovery took, and how many txns it replayed.
+        transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
     """
 
@@ -131,28 +131,28 @@ class ServerView:
         self.restore_ms = Summary()
 
     def config(self) -> Config:
-        """The server's configuration, with the ports that it really listens on."""
+        """Return the server's configuration, with the ports that it actually listens on."""
         return self._config
 
     def moved(self, config: Config, role_metrics: RoleMetrics | None = None) -> None:
-        """The server now listens where `config` says. With `role_metrics` it has also joined other servers."""
+        """Update the configuration after the ports have moved, and `role_metrics` after a takeover."""
         self._config = config
         self.role_metrics = role_metrics or self.role_metrics
 
     def is_serving(self) -> bool:
-        """A server alone serves as long as it runs, a member while it leads or follows."""
+        """Return whether clients are served: always if standalone, and otherwise while leading or following."""
         return self._replica.role.is_serving
 
     def is_read_only(self) -> bool:
-        """Whether it is a member without a leader, which serves reads."""
+        """Return whether this member has no leader and serves only reads."""
         return self._replica.role.is_read_only
 
     def records(self) -> Mapping[bytes, bytes]:
-        """The tree's znodes by path; they go on changing."""
+        """Return the live mapping from path to znode record."""
         return self._replica.tree.records
 
     def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
-        """The path and the ACL of each znode that may have another ACL than the open one. Any thread may iterate."""
+        """Return the path and ACL of each znode whose ACL may not be the open one. Any thread may iterate."""
         return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
 
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
@@ -160,7 +160,7 @@ class ServerView:
         self._port.adopt(connected, peer, identities)
 
     def overview(self) -> Overview:
-        """The server in ten numbers. Reads count with a latency of 0: they are answered in the turn they arrive in."""
+        """Return the main stats. Reads count with a latency of 0, since they are served as they arrive."""
         figures = self._replica.figures
         return Overview(
             latency_min_ms=figures.latency_min_ms,
@@ -184,11 +184,11 @@ class ServerView:
         return "read-only" if self.is_read_only() else MODES[self.member.peer.role]
 
     def ensemble(self) -> EnsembleFigures | None:
-        """This server's part in its ensemble; None for a standalone server, and for one without a leader."""
+        """Return the ensemble's stats, or None if this server is standalone or has no leader."""
         if self._config.ensemble is None or self.is_read_only() or not self.is_serving():
             return None
         peer = self.member.peer
-        assert peer.leader_id is not None, "who serves has a leader"
+        assert peer.leader_id is not None, "a serving member has a leader"
         return EnsembleFigures(
             server_id=self._config.ensemble.server_id,
             epoch=peer.epoch,
@@ -207,7 +207,7 @@ class ServerView:
 
     @property
     def traffic(self) -> Traffic:
-        """What the client port counts."""
+        """The client port's traffic counters."""
         return self._port.traffic
 
     @property
@@ -221,7 +221,7 @@ class ServerView:
         return self._checkpoints.duration_ms
 
     def history(self) -> HistoryExtent:
-        """How far the past reaches back, and the disk space that it takes."""
+        """Return how far back the history goes, and the disk space that it uses."""
         return self._history_gauge.look()
 
     def quotas(self) -> Mapping[str, QuotaFigures]:
@@ -229,9 +229,9 @@ class ServerView:
         return quotas_in_use(self._replica.tree)
 
     def authenticate(self, scheme: str, credential: bytes, address: str, certificate: bytes | None) -> list[Identity]:
-        """The identities of a caller at `address`, with its credential or its `certificate` (DER).
+        """Return the identities of a caller at `address`, given its credential or its `certificate` (DER).
 
-        A client with the same would get the same identities. Raises AuthFailedError.
+        A client would get the same identities. Raises AuthFailedError.
         """
         settings = self._replica.settings
         caller = acls.ip_identity(address)
@@ -245,23 +245,23 @@ class ServerView:
         return [caller, *identification.prove(settings, scheme, credential, caller)]
 
     def is_super(self, scheme: str, credential: bytes, address: str) -> bool:
-        """Whether the credential is that of the user super. Raises AuthFailedError."""
+        """Return whether the credential is that of the user super. Raises AuthFailedError."""
         return acls.has_super(self.authenticate(scheme, credential, address, None))
 
     def connections(self) -> Iterable[ConnectionFigures]:
-        """Every client connection; each one's figures are read when the iteration reaches it."""
-        replica, greeting_ms = self._replica, self._config.handshake_timeout_ms
+        """Return the stats of every client connection. Each is read when the iteration reaches it."""
+        replica, handshake_ms = self._replica, self._config.handshake_timeout_ms
         return (
-            _connection(connection, replica.time_ms, greeting_ms)
+            _connection(connection, replica.time_ms, handshake_ms)
             for connection in list(self._port.connections.values())
         )
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
-        """Sessions by the time of their expiry, which the leader knows; without a leader there are local ones only."""
+        """Return the sessions by expiry time, which only the leader tracks. In read-only mode, return local ones."""
         return self._buckets(self._replica.local.tracker if self.is_read_only() else self._replica.tracker)
 
     def local_expiry_buckets(self) -> Iterable[ExpiryBucket] | None:
-        """The sessions that only this server knows; None where new ones are known to all."""
+        """Return the local sessions by expiry time, or None if they are disabled or the server is read-only."""
         if self.is_read_only() or not self._replica.settings.local_sessions:
             return None
         return self._buckets(self._replica.local.tracker)
@@ -272,36 +272,36 @@ class ServerView:
         return [ExpiryBucket(due_ms + to_wall_clock_ms, sessions) for due_ms, sessions in buckets.items()]
 
     def session_timeouts(self) -> Mapping[int, int]:
-        """All sessions that every server knows, with their timeouts, in ms."""
+        """Return the timeout of each global session, in ms."""
         return {session_id: session.timeout_ms for session_id, session in self._replica.tree.sessions.items()}
 
     def ephemerals(self) -> Mapping[int, Collection[bytes]]:
-        """The paths of ephemerals by their owner; sessions without any are left out."""
+        """Return the paths of ephemerals by session. Sessions without any are omitted."""
         return self._replica.tree.ephemerals
 
     def watch_totals(self) -> WatchTotals:
-        """How many data watches there are."""
+        """Return the data watch totals."""
         watches = self._replica.watches
         return WatchTotals(watches.connections_watching, watches.paths_watched, watches.total)
 
     def last_snapshot(self) -> LastSnapshot | None:
-        """The newest whole copy of the tree on disk; None before the first one."""
+        """Return the newest snapshot on disk, or None if there is none yet."""
         newest = self._store.snapshots.newest()
         return None if newest is None else LastSnapshot(newest.zxid, int(newest.path.stat().st_mtime))
 
     def data_watches(self) -> Iterable[tuple[bytes, Collection[int]]]:
-        """Each path with data watches, and the sessions that hold them."""
+        """Return each path that has data watches, with the sessions that hold them."""
         return (
             (path, [conversation.session_id for conversation in watchers])
             for path, watchers in self._replica.watches.by_path()
         )
 
     def watched_paths(self) -> Iterable[tuple[int, Collection[bytes]]]:
-        """Each session with data watches, and their paths."""
+        """Return each session that has data watches, with their paths."""
         return ((conversation.session_id, paths) for conversation, paths in self._replica.watches.by_watcher() if paths)
 
     def digests(self) -> Iterable[tuple[int, int]]:
-        """(zxid, digest of the tree) of some moments, the oldest first, and of now: quiet servers can be compared."""
+        """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""
         if self._replica.witness is not None:
             return list(self._replica.witness.digests)
         tree, kept = self._replica.tree, list(self._replica.digests)
@@ -309,18 +309,18 @@ class ServerView:
         return kept if now in kept[-1:] else [*kept, now]
 
     def directory_sizes(self) -> DirectorySizes:
-        """The bytes on disk; this walks the directories."""
+        """Return the sizes on disk. This walks the directories."""
         sizes = self._store.sizes()
         return DirectorySizes(sizes.tree_bytes + sizes.snapshots_bytes, sizes.log_file_bytes)
 
     async def spare_readers(self) -> None:
-        """See `Checkpoints.spare_readers`."""
+        """See `Checkpoints.write_for_readers`."""
         await self._checkpoints.spare_readers()
 
     def shed_connections(self, percentage: int) -> int:
-        """Close this percentage of the connections with a session, chosen at random, and return their number.
+        """Close a random `percentage` of the connections that have a session, and return how many were closed.
 
-        Their clients reconnect, here or elsewhere.
+        Their clients reconnect, to this server or another.
         """
         attached = list(self._replica.attached.values())
         chosen = random.sample(attached, round(len(attached) * percentage / 100))
@@ -330,13 +330,13 @@ class ServerView:
         return len(chosen)
 
     def reset_connection_statistics(self) -> None:
-        """Every connection's counters and latencies start anew."""
+        """Reset the counters and latencies of every connection."""
         for conversation in self._replica.conversations:
             self._replica.figures.sent += conversation.sent
             conversation.reset_statistics()
 
     def reset_server_statistics(self) -> None:
-        """Start the server's counters and latencies again. Gauges stay, and so does the count of stops by a fault."""
+        """Reset the server's counters and latencies. Gauges and the number of crash dumps are not affected."""
         self._replica.figures.reset()
         self._port.traffic.reset()
         self.transfers.clear()
@@ -356,7 +356,7 @@ class ServerView:
 
 
 def _connection(connection: Connection, time_ms: int, handshake_timeout_ms: int) -> ConnectionFigures:
-    """A connection's figures at `time_ms`. Until it has a session, it expires by the handshake timeout."""
+    """Return a connection's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
     conversation = connection.conversation
     host, port = conversation.peer
     is_idle = conversation.state in (ConversationState.GREETING, ConversationState.ENDED)
@@ -374,7 +374,7 @@ def _connection(connection: Connection, time_ms: int, handshake_timeout_ms: int)
 
 
 def _session(conversation: Conversation) -> SessionFigures:
-    answered = max(1, conversation.sent)
+    reply_count = max(1, conversation.sent)
     return SessionFigures(
         session_id=conversation.session_id,
         last_operation=_OPERATION_CODES.get(conversation.last_opcode, "NA"),
@@ -385,13 +385,13 @@ def _session(conversation: Conversation) -> SessionFigures:
         last_response_ms=conversation.last_response_ms,
         last_latency_ms=conversation.last_latency_ms,
         latency_min_ms=0,
-        latency_avg_ms=round(conversation.latency_total_ms / answered, 4),
+        latency_avg_ms=round(conversation.latency_total_ms / reply_count, 4),
         latency_max_ms=conversation.latency_max_ms,
     )
 
 
 def quotas_in_use(tree: Tree) -> dict[str, QuotaFigures]:
-    """Limits and usage by top-level znode, summed over all quotas at and below it."""
+    """Return limits and usage by top-level znode, summed over all quotas at and below it."""
     by_name: dict[str, QuotaFigures] = {}
     for path in islice(tree.quotas, _QUOTAS_MAX):
         name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
@@ -402,10 +402,10 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaFigures]:
             used.data_bytes,
             most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
         )
-        by_name[name] = QuotaFigures(*map(_both, figures, by_name.get(name, (-1,) * len(figures))))
+        by_name[name] = QuotaFigures(*map(_add_quotas, figures, by_name.get(name, (-1,) * len(figures))))
     return by_name
 
 
-def _both(number: int, other: int) -> int:
-    """The sum of two figures, of which a negative one means "none"."""
+def _add_quotas(number: int, other: int) -> int:
+    """Add two quota values, where a negative value means "none"."""
     return max(number, 0) + max(other, 0) if number >= 0 or other >= 0 else -1

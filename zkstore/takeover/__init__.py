@@ -1,11 +1,11 @@
-"""How zkstore's servers take the place of a running Apache ZooKeeper ensemble, without a stop.
+"""The takeover: zkstore servers replace a running Apache ZooKeeper ensemble without downtime.
 
-This happens once in an ensemble's life, so only `server.company` and the command (`cli.takeover`) import this room.
+This happens once in an ensemble's life, so only `server.cluster` and the command (`cli.takeover`) import this package.
 
-                     decides (pure)   carries out
-    each new server  `succession`     `participant`, and `founding` on its disk
-    the command      `takeover`       `cli.takeover`
+                     state machine (pure)   I/O
+    each new server  `participant_state`    `participant`, and `first_segment` for its disk
+    the command      `coordinator`          `cli.takeover`
 
-The command and the new servers talk by `succession_call`. Read `succession` first: it says why no acknowledged write is
-lost, and why the old and the new ensemble never both go on.
+The command calls the new servers through `rpc`. Read `participant_state` first: it explains why no acknowledged write
+is lost, and why the old and the new ensemble never both continue.
 """

@@ -1,11 +1,11 @@
-"""The first segment of an ensemble that takes the place of Apache's: from there all its servers have the same history.
+"""The first segment of an ensemble that replaces Apache's. From it on, all new servers have identical logs.
 
-Until then each has cut the old ensemble's txns into segments of its own, so that their CRCs differ, and one that came
-later has less of the past. The first segment ends them all in the same way: it has the CRC that follows from the tree,
-by a note as in `rechaining`. So no server has to be brought in step when the ensemble begins.
+Until then, each server has split the old ensemble's txns into segments in its own way, so their CRCs differ. A server
+that joined later also has less history. The first segment makes them converge: its CRC is derived from the tree's
+digest, and stored as in `rechaining`. So no server has to sync when the new ensemble starts.
 
-What Apache's servers do not have alike is the content of /zookeeper/config. It is emptied; the first leader writes the
-new members there.
+The content of /zookeeper/config differs between Apache's servers, so the segment empties it. The first leader then
+writes the new members there.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _DIGEST_BYTES: Final = 8
 
 
 class SuccessionNote(NamedTuple):
-    """What a server's log keeps of a takeover. The order of the fields, and of theirs, is part of the stored format.
+    """The record of a takeover in a server's log. Its field order, also in nested records, is part of the format.
 
     Attributes:
-        has_succeeded: the takeover has happened, and the server belongs to the ensemble that its own lines name.
+        has_succeeded: the takeover is complete, and the server belongs to the ensemble in its own server lines.
     """
 
     founding: Founding
@@ -40,7 +40,7 @@ class SuccessionNote(NamedTuple):
 
 
 def read_note(store: Store) -> SuccessionNote | None:
-    """None if there was no takeover, or it was called off."""
+    """Return the takeover record, or None if there was no takeover or it was aborted."""
     fields = store.log.succession
     if fields is None:
         return None
@@ -49,7 +49,7 @@ def read_note(store: Store) -> SuccessionNote | None:
 
 
 def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:
-    """Apply the first txn to the tree at the end of the old history, where a segment has `prev_crc`; its segment."""
+    """Apply the first txn to the tree, and return its segment. The old history's last segment has `prev_crc`."""
     assert tree.zxid == founding.after_zxid, "an ensemble begins where the old one's history ends"
     txn: Txn = ErrorTxn(ERROR, 0, 0, founding.time_ms, 0)
     if CONFIG in tree.records:
@@ -67,8 +67,10 @@ def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:
 
 
 def write(store: Store, segment: Segment, founding: Founding) -> None:
-    """Have the log end with the first segment, and this server be of that ensemble. Raises StorageError; whatever has
-    happened then, it can be done again at the next start."""
+    """Append the first segment, and record the new ensemble's id in the log.
+
+    Raises StorageError. After a failure at any point, the next start can repeat this.
+    """
     log = store.log
     log.begin_ensemble(bytes.fromhex(founding.name), founding.zxid)
     if log.end.zxid > founding.after_zxid:
@@ -77,7 +79,7 @@ def write(store: Store, segment: Segment, founding: Founding) -> None:
 
 
 def finish(store: Store, tree: Tree, founding: Founding) -> None:
-    """At a start: do whatever of this has not been done yet. `tree` is as of a moment before. Raises StorageError."""
+    """At startup, complete an interrupted takeover. `tree` may be behind the log. Raises StorageError."""
     if store.log.end.zxid >= founding.zxid:
         return
     for segment in store.log.read(tree.zxid):

@@ -1,31 +1,33 @@
-"""When a zkstore server that follows an Apache ensemble without a vote takes its place, and when it must not.
+"""The state machine that decides when a new server takes over from the Apache ensemble that it follows.
 
-All new servers go through this, led by `takeover.Takeover` in the operator's command, which may end at any moment:
+Every new server starts as a non-voting follower and goes through these stages. The `coordinator` in the operator's
+command drives them, and may die at any point.
 
-    FOLLOWING   as every day
-    PREPARED    the order is known. Only now some voters, the *held*, are stopped, for `hold_ms` at least: those left
-                are no quorum, so whatever is proposed from then on is not committed. Each txn gets its own segment
-    PASSED      the barrier: the leader was asked a question, and all that came before its answer is on this disk. From
-                here on it may die: what is acknowledged is known
-    ARMED       so it is at all new servers; the note of it is on disk. `Founding` says where the common history ends
-    SUCCEEDED   the held have died while they were stopped: nothing was committed since
+    FOLLOWING   Normal operation.
+    PREPARED    The server knows the request, and gives each txn its own segment. Only now are some voters, the *held*
+                ones, stopped for at least `hold_ms`. The rest are no quorum, so no later proposal is committed.
+    PASSED      The server has passed the barrier: it sent the leader a query, and has logged all that preceded the
+                reply. The leader may now die, because this server has every acknowledged write.
+    ARMED       All new servers have passed, and that is on disk. `Founding` says where the common history ends.
+    SUCCEEDED   The held voters died while they were stopped, so nothing has been committed since.
 
-A server takes the last step by itself. A stopped process keeps its port; one that has ended leaves a machine that
-refuses connections. If so many of the held do so, before the first of them can run again, that the others are no
-quorum, these have died stopped, and it is over. A server that could not see that in time hears it from one that did, or
-from the command.
+A server takes the last step by itself. A stopped process keeps its port open, while the machine of a dead one refuses
+connections. Suppose that enough held voters refuse connections, before any of them can resume, that the rest are no
+quorum. Then they died while stopped, and the takeover has succeeded. A server that could not observe this in time
+learns it from one that did, or from the command.
 
-Why any two of three have every acknowledged write: it was committed before the held were stopped, so proposed before
-any of the questions, so it came before every answer; and `Founding.after_zxid` is the lowest place among the answers.
-What lies after it was acknowledged to nobody, and is cut off. So all new servers begin with the same history.
+No acknowledged write is lost. Such a write was committed before the held voters were stopped. So it was proposed before
+every barrier query, and it preceded every reply. `Founding.after_zxid` is the lowest zxid among the replies. Later txns
+were acknowledged to no client, and are truncated. So all new servers start with the same history.
 
-Why never both: the held are killed only while they are stopped, and only once all new servers are ARMED. If so many of
-them live that they are a quorum with the leader, they commit something later: a server that sees that, or a newer
-leader of Apache's, is FOLLOWING again. One that is ARMED and has seen nothing asks for a write that changes nothing
-(`is_doubtful`): it is committed by a living ensemble only. Until then it lets no leader of that epoch take back what it
-has passed (`keeps_zxid`): one that has lost its quorum may not know that yet.
+The two ensembles never both continue. The held voters are killed only while they are stopped, and only once all new
+servers are ARMED. If enough of them survive to form a quorum with the leader, they commit a later txn. A server that
+sees such a commit, or a newer Apache leader, returns to FOLLOWING. An ARMED server that has seen neither outcome
+(`is_doubtful`) requests a write without effect, which only a live ensemble can commit. Until then it does not let a
+leader of that epoch truncate what it has passed (`keeps_zxid`), because a leader may not know yet that it has lost its
+quorum.
 
-Pure: the caller reports what happens and when, by a clock that never goes back.
+This module is pure: the caller reports events, with their times on a monotonic clock.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from zkstore.model.zxid import epoch_of, make
 
 
 class SuccessionStage(Enum):
-    """How far a new server is; see the module."""
+    """A new server's stage. The module's docstring explains each one."""
 
     FOLLOWING = "following"
     PREPARED = "prepared"
@@ -54,15 +56,15 @@ _NAME_BYTES: Final = 16
 
 
 class SuccessionOrder(NamedTuple):
-    """What a command tells all new servers alike, before it stops a voter.
+    """The request that the command sends to every new server before it stops any voter.
 
     Attributes:
-        name: 32 hexadecimal digits, random. The new ensemble's id.
-        epoch: that Apache's leader leads.
-        held: the election ports of the voters that are to be stopped: of all but the leader.
-        hold_ms: for how long they do not run, at least.
-        time_ms: what the wall clock says.
-        servers: where clients find the new servers.
+        name: 32 random hexadecimal digits, which become the new ensemble's id.
+        epoch: the epoch of Apache's leader.
+        held: the election ports of the voters to stop, which are all but the leader.
+        hold_ms: the least time for which they stay stopped.
+        time_ms: the wall clock time.
+        servers: the client addresses of the new servers.
         left: the election ports of Apache's other servers.
     """
 
@@ -76,7 +78,7 @@ class SuccessionOrder(NamedTuple):
 
     @classmethod
     def of(cls, fields: Sequence[Any]) -> SuccessionOrder:
-        """The order with these fields, as JSON or msgpack has them. Raises ValueError."""
+        """Build a request from its fields as decoded from JSON or msgpack. Raises ValueError."""
         try:
             name, epoch, held, hold_ms, time_ms, servers, left = fields
             places = [tuple((str(host), int(port)) for host, port in each) for each in (held, servers, left)]
@@ -88,11 +90,11 @@ class SuccessionOrder(NamedTuple):
 
 
 class Founding(NamedTuple):
-    """Where the new ensemble's history begins, the same at all of its servers.
+    """The point where the new ensemble's history begins. It is the same on all of its servers.
 
     Attributes:
-        after_zxid: the last txn of Apache's that counts.
-        zxid: of the first txn of its own, in an epoch above all of Apache's.
+        after_zxid: the last txn of the Apache ensemble that is kept.
+        zxid: the new ensemble's first txn, in an epoch above all of Apache's.
     """
 
     name: str
@@ -102,15 +104,15 @@ class Founding(NamedTuple):
 
 
 class Succession:
-    """One new server's part.
+    """One new server's state in a takeover.
 
     Attributes:
-        stage: how far it is.
-        order: the one that is carried out, or was last.
-        asks: the owner is to ask the leader the barrier's question, and then to call `passed`.
-        barrier_zxid: the end of what is on disk since then.
-        founding: where the common history ends, from ARMED on.
-        reason: why the last attempt came to nothing.
+        stage: the current stage.
+        order: the current or most recent request.
+        needs_barrier: the caller must send the barrier query to the leader, and then call `passed`.
+        barrier_zxid: the last zxid on disk when the barrier was passed.
+        founding: where the common history ends; set from ARMED on.
+        reason: why the last attempt failed.
     """
 
     def __init__(
@@ -120,7 +122,7 @@ class Succession:
         has_succeeded: bool = False,
         order: SuccessionOrder | None = None,
     ) -> None:
-        """With what the disk says: of a start in between, it cannot tell whether the held have died meanwhile."""
+        """Restore the state from disk. After a restart, an ARMED server cannot tell whether the held voters died."""
         self.stage = SuccessionStage.FOLLOWING
         if founding is not None:
             self.stage = SuccessionStage.SUCCEEDED if has_succeeded else SuccessionStage.ARMED
@@ -129,38 +131,43 @@ class Succession:
         self.barrier_zxid = 0
         self.founding = founding
         self.reason = ""
-        self._runs_again_ms = 0
-        self._answering: set[Place] = set()
+        self._hold_ends_ms = 0
+        self._reachable: set[Place] = set()
         self._refusing: set[Place] = set()
 
-    # --- what the command says: each of these returns why it cannot be, or "" -------------------------
+    # --- requests from the command: each returns an error message, or "" on success -------------------
 
     def prepare(self, order: SuccessionOrder, epoch: int, now_ms: int) -> str:
-        """None of `order.held` is stopped yet. `epoch` is that of the leader with whom this server is in step, or 0."""
+        """Become PREPARED, before any voter is stopped. `epoch` is that of this server's leader, or 0."""
         if self.stage in (SuccessionStage.ARMED, SuccessionStage.SUCCEEDED):
             return f"this server is {self.stage.value} already"
         if not epoch:
-            return "this server is not in step with a leader of the old ensemble"
+            return "this server is not in sync with a leader of the old ensemble"
         if epoch != order.epoch:
             return f"this server follows the leader of epoch {epoch}, not of epoch {order.epoch}"
         self._begin(SuccessionStage.PREPARED)
         self.order = order
-        self._runs_again_ms = now_ms + order.hold_ms
+        self._hold_ends_ms = now_ms + order.hold_ms
         return ""
 
     def ask(self, name: str, now_ms: int) -> str:
-        """All of the held are stopped: now the leader may be asked. What refused before may have been started anew."""
-        wrong = self._objection(name, SuccessionStage.PREPARED, now_ms)
-        self.asks = self.asks or not wrong
+        """Start the barrier, now that all held voters are stopped.
+
+        Earlier refused connections no longer count, because such a voter may have been restarted.
+        """
+        error = self._check_stage(name, SuccessionStage.PREPARED, now_ms)
+        self.asks = self.asks or not error
         self._refusing.clear()
-        return wrong
+        return error
 
     def arm(self, name: str, after_zxid: int, now_ms: int) -> str:
-        """All new servers have passed, and `after_zxid` is the lowest `barrier_zxid`. The owner first has the disk note
-        `founding_of`, and takes that back if there is an objection."""
-        wrong = self._objection(name, SuccessionStage.PASSED, now_ms)
-        if wrong:
-            return wrong
+        """Become ARMED. All new servers have passed, and `after_zxid` is their lowest `barrier_zxid`.
+
+        The caller first stores the result of `founding_of` on disk, and removes it again if this fails.
+        """
+        error = self._check_stage(name, SuccessionStage.PASSED, now_ms)
+        if error:
+            return error
         assert self.order is not None, "a prepared server has an order"
         if after_zxid > self.barrier_zxid:
             return f"this server has the txns up to {self.barrier_zxid:#x}, not up to {after_zxid:#x}"
@@ -169,21 +176,21 @@ class Succession:
         return ""
 
     def succeed(self, name: str) -> str:
-        """The command, or a new server that has succeeded, knows that the held have died while they were stopped."""
+        """Become SUCCEEDED, because the command or another new server knows that the held voters died while stopped."""
         if self.founding is None or self.founding.name != name:
             return "this server is not armed for that takeover"
         self.stage = SuccessionStage.SUCCEEDED
         return ""
 
     def withdraw(self, name: str) -> str:
-        """The command gives up; none of the held was killed, or so few that Apache goes on."""
+        """Abort the takeover. No held voter was killed, or so few that the Apache ensemble continues."""
         if self.stage is SuccessionStage.SUCCEEDED:
             return "this server has taken over already"
         if self.name == name:
             self._begin(SuccessionStage.FOLLOWING, "the takeover was called off")
         return ""
 
-    def _objection(self, name: str, stage: SuccessionStage, now_ms: int) -> str:
+    def _check_stage(self, name: str, stage: SuccessionStage, now_ms: int) -> str:
         self.tick(now_ms)
         if self.stage is not stage or self.name != name:
             return f"this server is {self.stage.value}, not {stage.value}{self.reason and f': {self.reason}'}"
@@ -191,26 +198,26 @@ class Succession:
 
     @property
     def name(self) -> str:
-        """The name of the takeover that this server takes part in, or last did; "" for none."""
+        """The name of the current or most recent takeover, or "" if there was none."""
         if self.founding is not None:
             return self.founding.name
         return "" if self.order is None else self.order.name
 
-    # --- what happens ---------------------------------------------------------------------------------
+    # --- events ---------------------------------------------------------------------------------------
 
     def passed(self, zxid: int) -> None:
-        """The leader has answered, and all that came before, up to `zxid`, is on disk."""
+        """Record that the leader has replied to the barrier query, and that all txns up to `zxid` are on disk."""
         if self.stage is SuccessionStage.PREPARED and self.asks:
             self.asks = False
             self.barrier_zxid = zxid
             self.stage = SuccessionStage.PASSED
 
     def is_doubtful(self, now_ms: int) -> bool:
-        """The held run again, or have died, and this server did not see which."""
-        return self.stage is SuccessionStage.ARMED and now_ms >= self._runs_again_ms
+        """Return whether the hold time is over, and this server did not see whether the held voters resumed or died."""
+        return self.stage is SuccessionStage.ARMED and now_ms >= self._hold_ends_ms
 
     def keeps_zxid(self, epoch: int) -> int:
-        """A leader of that epoch may not cut this server's log before that, nor replace its tree by an older one."""
+        """Return the zxid below which a leader of `epoch` may not roll this server back, by truncation or snapshot."""
         if self.stage is SuccessionStage.PASSED and self.order is not None and epoch <= self.order.epoch:
             return self.barrier_zxid
         if self.stage is not SuccessionStage.ARMED or self.founding is None or epoch >= epoch_of(self.founding.zxid):
@@ -219,12 +226,12 @@ class Succession:
 
     @property
     def are_held_stopped(self) -> bool:
-        """Whether the command has said so. A voter that refused an earlier connection may have come back since."""
+        """Whether the command has reported them stopped. A voter that refused a connection earlier may be back."""
         return self.asks or self.stage in (SuccessionStage.PASSED, SuccessionStage.ARMED)
 
     @property
     def to_watch(self) -> tuple[Place, ...]:
-        """The addresses that the caller has to dial again and again, reporting each result."""
+        """The addresses that the caller must dial repeatedly, reporting each result."""
         return (
             ()
             if self.order is None or self.stage in (SuccessionStage.FOLLOWING, SuccessionStage.SUCCEEDED)
@@ -233,17 +240,17 @@ class Succession:
 
     @property
     def answering(self) -> int:
-        """How many of the held this server would see end."""
-        return len(self._answering)
+        """The number of held voters that this server can reach, and whose death it would therefore detect."""
+        return len(self._reachable)
 
     def answered(self, place: Place) -> None:
-        """One of the held has taken a connection, as a stopped process does, too."""
-        self._answering.add(place)
+        """Record that a held voter accepted a connection, which a stopped process also does."""
+        self._reachable.add(place)
         self._refusing.discard(place)
 
     def refused(self, place: Place, now_ms: int) -> None:
-        """The machine is there, and nothing listens at that port. One that never answered may be behind a firewall."""
-        if place in self._answering and now_ms < self._runs_again_ms:
+        """Record a refused connection. It counts only if the voter accepted one before, to rule out a firewall."""
+        if place in self._reachable and now_ms < self._hold_ends_ms:
             self._refusing.add(place)
         self._decide()
 
@@ -254,12 +261,12 @@ class Succession:
                 self.stage = SuccessionStage.SUCCEEDED
 
     def committed(self, zxid: int) -> None:
-        """Apache's leader has committed that."""
+        """Record that Apache's leader has committed `zxid`."""
         if self.stage is SuccessionStage.ARMED and self.founding is not None and zxid > self.founding.after_zxid:
             self._begin(SuccessionStage.FOLLOWING, f"the old ensemble goes on: it has committed {zxid:#x}")
 
     def led(self, epoch: int) -> None:
-        """This server is in step with Apache's leader of that epoch."""
+        """Record that this server is in sync with Apache's leader of `epoch`."""
         if self.stage in (SuccessionStage.FOLLOWING, SuccessionStage.SUCCEEDED):
             return
         since = epoch_of(self.founding.zxid) - 1 if self.founding is not None else self.order.epoch if self.order else 0
@@ -267,13 +274,13 @@ class Succession:
             self._begin(SuccessionStage.FOLLOWING, f"the old ensemble has a new leader, of epoch {epoch}")
 
     def lost(self) -> None:
-        """The connection to the leader is gone: what it would have answered is not known, if it had not yet."""
+        """Record that the link to the leader is lost. Before the barrier is passed, this aborts the takeover."""
         if self.stage is SuccessionStage.PREPARED:
             self._begin(SuccessionStage.FOLLOWING, "the connection to the old ensemble's leader broke")
 
     def tick(self, now_ms: int) -> None:
-        """Give up if it has taken too long. An armed server stays armed: others may have seen what it did not."""
-        if self.stage in (SuccessionStage.PREPARED, SuccessionStage.PASSED) and now_ms >= self._runs_again_ms:
+        """Abort on timeout. An ARMED server stays ARMED, because other servers may have seen the takeover succeed."""
+        if self.stage in (SuccessionStage.PREPARED, SuccessionStage.PASSED) and now_ms >= self._hold_ends_ms:
             self._begin(SuccessionStage.FOLLOWING, "it took too long")
 
     def _begin(self, stage: SuccessionStage, reason: str = "") -> None:
@@ -281,7 +288,7 @@ class Succession:
         self.asks = False
         self.barrier_zxid = 0
         self.founding = None
-        self._answering.clear()
+        self._reachable.clear()
         self._refusing.clear()
 
 
@@ -289,10 +296,10 @@ _FIRST: Final = 1
 
 
 def are_quorum(count: int, *, voters: int) -> bool:
-    """Whether so many of Apache's voters can commit anything."""
+    """Return whether `count` of Apache's voters are a quorum."""
     return 2 * count > voters
 
 
 def founding_of(order: SuccessionOrder, after_zxid: int) -> Founding:
-    """The founding that an order leads to, once the common end of the old history is known."""
+    """Return the `Founding` for a request, once the common end of the old history is known."""
     return Founding(order.name, after_zxid, make(order.epoch + 1, _FIRST), order.time_ms)

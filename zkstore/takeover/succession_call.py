@@ -1,10 +1,10 @@
-"""How the command gives a new server orders and asks for its report: a four-letter word with an argument.
+"""The protocol between the takeover command and a new server: a four-letter word with a JSON argument.
 
     "tkov", int length, JSON   ->      {"verb": ..., the verb's fields, "auth": [[scheme, credential], ...],
                                         "tokens": [the owner's token, see `locality`]}
-                              <-      the server's report, as JSON; then it closes
+                              <-      the server's report, as JSON; then the server closes the connection
 
-It needs no session, so it is answered while there is no leader. Only `STATUS` needs no proof.
+A call needs no session, so it works while there is no leader. Every verb except `STATUS` needs authentication.
 """
 
 from __future__ import annotations
@@ -30,36 +30,36 @@ NO_PROOF: Final = (
 _BYTES_MAX: Final = 1 << 16
 _ANSWER_BYTES_MAX: Final = 1 << 20
 _LISTS_MAX: Final = 500
-"""The most lists and objects in a message, which has one for each server. Deeper nesting could not be parsed."""
+"""The most lists and objects in a message, which has one per server. Deeper nesting would overflow the parser."""
 
 
 def encode(message: Mapping[str, Any]) -> bytes:
-    """A call as it goes on the wire, the word included."""
+    """Encode a request, including the four-letter word."""
     text = json.dumps(message).encode()
     return WORD + pack_int32(len(text)) + text
 
 
 def decode(following: bytes) -> Mapping[str, Any] | None:
-    """What follows the word; None while it has not come in full. Raises ProtocolError."""
+    """Decode the bytes after the word. Return None if they are incomplete. Raises ProtocolError."""
     if len(following) < INT32.size:
         return None
     (length,) = unpack_int32(following)
     if not 0 < length <= _BYTES_MAX:
-        raise ProtocolError(f"an order for a takeover cannot have {length} bytes")
+        raise ProtocolError(f"a takeover request cannot have {length} bytes")
     if len(following) < INT32.size + length:
         return None
     return _as_object(following[INT32.size : INT32.size + length])
 
 
 def answer(report: Mapping[str, Any]) -> bytes:
-    """A server's report as it goes on the wire."""
+    """Encode a server's report."""
     return json.dumps(report).encode()
 
 
 async def call(
     host: str, port: int, message: Mapping[str, Any], tls: ssl.SSLContext | None = None
 ) -> Mapping[str, Any]:
-    """The server's answer. Raises OSError if nothing answers, and ProtocolError if something else does."""
+    """Call a server, and return its report. Raises OSError if it is unreachable, and ProtocolError on a bad reply."""
     stream: trio.abc.Stream = await trio.open_tcp_stream(numbered(host), port)
     if tls is not None:
         stream = trio.SSLStream(stream, tls, server_hostname=host, https_compatible=True)

@@ -1,22 +1,22 @@
-"""The course of a takeover as the operator's command leads it: what to do next, and when to give up.
+"""The state machine of the takeover command: decides what to do next, and when to abort.
 
-    all new servers are prepared     nothing has happened yet
-    the held are stopped             all of Apache's voters but the leader; each runs again by itself after `hold_ms`
-    all new servers have passed      each has all that was ever acknowledged (`succession`)
-    all new servers are armed        each knows where the common history ends, and goes on by itself from here
-    the held are killed              each only while it is stopped. Once those left are no quorum it has happened
-    all others are killed            the leader first
+    prepare all new servers     nothing has changed yet
+    stop the held voters        all Apache voters but the leader; each resumes by itself after `hold_ms`
+    wait until all have passed  each new server has every acknowledged write (see `participant_state`)
+    arm all new servers         each knows where the common history ends, and can finish without the command
+    kill the held voters        each only while stopped; the takeover has succeeded once the rest are no quorum
+    kill all other old servers  the leader first
 
-A voter counts as stopped only if it still follows that leader: else another one may lead, of whom the new servers have
-not heard. The leader alone is no quorum.
+A voter counts as stopped only if it still follows the same leader. Otherwise there may be another leader, which the new
+servers do not know about. The leader alone is no quorum.
 
-Whatever fails before the held are killed calls it off, and the held are let go: at once and together, since an election
-takes long where one voter begins it seconds before another. Only new servers that were told to arm have to hear first
-that it is over: they take the end of one of the held for the end of them all. If so many of the held run again that
-they are a quorum with the leader, Apache goes on.
+Any failure before the held voters are killed aborts the takeover. They are then resumed immediately and together,
+because an election takes long if one voter starts it seconds before another. The exception is when new servers were
+told to arm: those must learn of the abort first, because they would take the death of a held voter for the success of
+the takeover. If enough held voters resume to form a quorum with the leader, the Apache ensemble continues.
 
-The command may end at any moment, and the new servers decide for themselves. Pure: `actions` are for the caller, which
-reports what came of them.
+The command may die at any point, and the new servers then decide for themselves. This module is pure: the caller
+executes `actions`, and reports their results.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from zkstore.takeover.succession import SuccessionOrder, SuccessionStage, are_qu
 
 
 class Step(Enum):
-    """How far the command is."""
+    """The command's current step. The values are shown to the operator."""
 
     PREPARING = "preparing the new servers"
     STOPPING = "stopping the old followers"
@@ -42,15 +42,15 @@ class Step(Enum):
 
 
 class SuccessionReport(NamedTuple):
-    """What a new server says of itself.
+    """A new server's report on its state.
 
     Attributes:
-        name: of the takeover that it takes part in; "" for none.
-        epoch: of Apache's leader, with whom it is in step, or 0.
-        barrier_zxid: see `succession.Succession`.
-        digest_zxid, digest: the tree as of the newest txn that it knows to be committed; what Apache's servers do not
-            have alike is left out.
-        reason: why it refuses, or why it is not further.
+        name: the name of the takeover that it takes part in, or "".
+        epoch: the epoch of the Apache leader that it is in sync with, or 0.
+        barrier_zxid: see `participant_state.ParticipantState`.
+        digest_zxid, digest: the tree's digest at the newest txn that it knows to be committed. It excludes
+            /zookeeper/config, which differs between Apache's servers.
+        reason: why it rejected a request, or has not advanced.
     """
 
     stage: SuccessionStage
@@ -63,7 +63,7 @@ class SuccessionReport(NamedTuple):
 
 
 class SuccessionVerb(Enum):
-    """The orders for a new server; each is a method of `Succession`."""
+    """The requests to a new server. Each corresponds to a method of `ParticipantState`."""
 
     PREPARE = "prepare"
     ASK = "ask"
@@ -73,7 +73,7 @@ class SuccessionVerb(Enum):
 
 
 class TellServer(NamedTuple):
-    """Tell a new server; the owner asks it for its report until `Takeover.reported` has taken what it waits for."""
+    """Send a request to a new server. The caller then polls its report until `Coordinator.reported` moves on."""
 
     server: int
     verb: SuccessionVerb
@@ -81,20 +81,19 @@ class TellServer(NamedTuple):
 
 
 class StopVoter(NamedTuple):
-    """Stop one of Apache's voters, which is to run again after `hold_ms` by itself; and see that it follows the leader
-    still."""
+    """Stop an Apache voter so that it resumes by itself after `hold_ms`, and check that it still follows the leader."""
 
     voter: int
 
 
 class KillVoter(NamedTuple):
-    """End one of Apache's servers. Up to `Step.KILLING` only if it has been stopped ever since `StopVoter`."""
+    """Kill an Apache server. In `Step.KILLING`, do so only if it has stayed stopped since `StopVoter`."""
 
     voter: int
 
 
 class ReleaseVoter(NamedTuple):
-    """Let one of the held run again."""
+    """Resume a held voter."""
 
     voter: int
 
@@ -109,18 +108,18 @@ _AWAITED = {
 
 
 class Takeover:
-    """One attempt.
+    """Coordinates one takeover attempt.
 
     Attributes:
-        step: how far it is.
-        actions: what the owner is to do, and takes from here.
-        reason: why it was called off.
+        step: the current step.
+        actions: pending actions, which the caller removes and executes.
+        reason: why the attempt was aborted.
     """
 
     def __init__(
         self, order: SuccessionOrder, servers: Sequence[int], held: Iterable[int], others: Iterable[int]
     ) -> None:
-        """`servers` are the new ones; `held` and `others` Apache's, the leader first among the others."""
+        """`servers` are the new servers. `held` and `others` are Apache's, and `others` starts with the leader."""
         self.step = Step.PREPARING
         self.reason = ""
         self._order = order
@@ -131,22 +130,22 @@ class Takeover:
         self._killed: set[int] = set()
         self._running: set[int] = set()
         self._following: set[int] = set()
-        self._arms = False
+        self._has_sent_arm = False
         self.actions: list[Action] = []
-        self._tell(SuccessionVerb.PREPARE)
+        self._broadcast(SuccessionVerb.PREPARE)
 
     @property
     def is_withdrawn(self) -> bool:
-        """Whether it is called off, and all new servers know: then old ones that have ended may be started again."""
+        """Whether it is aborted and all new servers know that. Dead old servers may then be restarted."""
         return self.step is Step.CALLED_OFF and self._following.issuperset(self._reports)
 
-    def _tell(self, verb: SuccessionVerb, after_zxid: int = 0) -> None:
+    def _broadcast(self, verb: SuccessionVerb, after_zxid: int = 0) -> None:
         self.actions += [TellServer(server, verb, after_zxid) for server in self._reports]
 
-    # --- what came of the actions ---------------------------------------------------------------------
+    # --- results of actions ---------------------------------------------------------------------------
 
     def reported(self, server: int, report: SuccessionReport) -> None:
-        """What a new server says after it was told something, or was asked again."""
+        """Handle a new server's report, in reply to a request or a poll."""
         if self.step is Step.CALLED_OFF:
             if report.stage is SuccessionStage.FOLLOWING or report.name != self._order.name:
                 self._following.add(server)
@@ -162,10 +161,10 @@ class Takeover:
             return
         reports = [each for each in self._reports.values() if each is not None and each.stage is awaited]
         if len(reports) == len(self._reports):
-            self._go_on(reports)
+            self._advance(reports)
 
-    def _go_on(self, reports: Sequence[SuccessionReport]) -> None:
-        """All new servers have come as far as they should."""
+    def _advance(self, reports: Sequence[SuccessionReport]) -> None:
+        """Move to the next step, now that all new servers have reached the awaited stage."""
         if self.step is Step.PREPARING:
             self.step = Step.STOPPING
             self.actions += map(StopVoter, self._held)
@@ -175,59 +174,61 @@ class Takeover:
                 self.fail("the new servers' trees are not the same")
                 return
             self.step = Step.ARMING
-            self._arms = True
-            self._tell(SuccessionVerb.ARM, min(each.barrier_zxid for each in reports))
+            self._has_sent_arm = True
+            self._broadcast(SuccessionVerb.ARM, min(each.barrier_zxid for each in reports))
         else:
             self.step = Step.KILLING
             self.actions += map(KillVoter, self._held)
 
     def stopped(self, voter: int) -> None:
-        """One of the held is stopped, and follows the leader of the order."""
+        """Record that a held voter is stopped, and still follows the expected leader."""
         self._stopped.add(voter)
         self._release()
         if self.step is Step.STOPPING and self._stopped.issuperset(self._held):
             self.step = Step.PASSING
-            self._tell(SuccessionVerb.ASK)
+            self._broadcast(SuccessionVerb.ASK)
 
     def killed(self, voter: int) -> None:
-        """One of Apache's servers has ended; if it is one of the held, while it was stopped."""
+        """Record that an Apache server is dead. A held voter must have died while it was stopped."""
         self._killed.add(voter)
         voters = 1 + len(self._held)
         if self.step is Step.KILLING and not are_quorum(voters - len(self._killed), voters=voters):
             self.step = Step.ENDING
-            self._tell(SuccessionVerb.SUCCEED)
+            self._broadcast(SuccessionVerb.SUCCEED)
             self.actions += map(KillVoter, (*self._others, *sorted(self._running)))
         if self.step is Step.ENDING and self._killed.issuperset((*self._held, *self._others)):
             self.step = Step.DONE
 
     def ran_again(self, voter: int) -> None:
-        """One of the held was not killed, and runs."""
+        """Record that a held voter resumed before it was killed."""
         self._running.add(voter)
         if self.step is Step.ENDING:
             self.actions.append(KillVoter(voter))
         elif self.step is not Step.DONE and (
             self.step is not Step.KILLING or are_quorum(1 + len(self._running), voters=1 + len(self._held))
         ):
-            self._call_off(f"old server {voter} runs again, because the takeover took longer than --hold-ms")
+            self._abort(f"old server {voter} runs again, because the takeover took longer than --hold-ms")
 
     def fail(self, reason: str) -> None:
-        """Something else went wrong. From KILLING on that changes nothing: what became of the held may be unknown here,
-        and the new servers find out."""
-        if self.step in (Step.PREPARING, Step.STOPPING, Step.PASSING, Step.ARMING):
-            self._call_off(reason)
+        """Abort because of any other error.
 
-    def _call_off(self, reason: str) -> None:
+        From KILLING on this does nothing: the command may not know the held voters' fate, and the new servers find out.
+        """
+        if self.step in (Step.PREPARING, Step.STOPPING, Step.PASSING, Step.ARMING):
+            self._abort(reason)
+
+    def _abort(self, reason: str) -> None:
         if self.step is Step.CALLED_OFF:
             return
-        if self.step is Step.KILLING:  # a voter that was to be killed has ended, or runs
+        if self.step is Step.KILLING:  # A voter whose kill was already attempted is dead or running.
             self._stopped.intersection_update(each.voter for each in self.actions if isinstance(each, KillVoter))
         self.step, self.reason = Step.CALLED_OFF, reason
         self.actions = []
         self._release()
-        self._tell(SuccessionVerb.WITHDRAW)
+        self._broadcast(SuccessionVerb.WITHDRAW)
 
     def _release(self) -> None:
-        """Let those run again that stand still, once it is called off and no new server waits for their end."""
-        if self.step is Step.CALLED_OFF and (self.is_withdrawn or not self._arms):
+        """Resume the stopped voters, once the takeover is aborted and no new server is waiting for their death."""
+        if self.step is Step.CALLED_OFF and (self.is_withdrawn or not self._has_sent_arm):
             self.actions += map(ReleaseVoter, sorted(self._stopped))
             self._stopped.clear()

@@ -7,26 +7,27 @@ from pathlib import Path
 
 import zkstore
 
-_OF_SERVERS = ("ZKSTORE_", "ZOO_", "NOTIFY_")
+_SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 
 
 def inherited() -> dict[str, str]:
-    """The one setting that tests' servers take from the environment, so that a suite can run with Python alone."""
+    """Return ZKSTORE_COMPILED if set. Test servers inherit only this, so that a suite can run in pure Python."""
     return {name: value for name, value in os.environ.items() if name == "ZKSTORE_COMPILED"}
 
 
 def allows_compiled() -> bool:
-    """Whether replicas that a test or a tool makes itself may use the compiled passes: that setting is not off."""
+    """Return whether replicas that a test or a tool creates directly may use the C extension."""
     return not any(value.strip().lower() in ("false", "no", "off", "0") for value in inherited().values())
 
 
 def for_servers() -> dict[str, str]:
-    """This process's environment without servers' settings, and with this zkstore as the one that is imported.
+    """Return this process's environment without server settings, and with this zkstore on the import path.
 
-    An installed package is compiled; so is this one, else each start would take seconds for that.
+    Bytecode caching is enabled, as for an installed package. Otherwise each start would take seconds to compile.
     """
-    found = {name: value for name, value in os.environ.items() if not name.startswith(_OF_SERVERS)} | inherited()
+    found = {name: value for name, value in os.environ.items() if not name.startswith(_SERVER_PREFIXES)} | inherited()
     found.pop("PYTHONDONTWRITEBYTECODE", None)
-    found["JVMFLAGS"] = "-Dzookeeper.admin.enableServer=false"  # counts least, and many servers have one port 8080
+    # Test servers cannot share port 8080. JVMFLAGS has the lowest precedence, so a test can override this.
+    found["JVMFLAGS"] = "-Dzookeeper.admin.enableServer=false"
     found["PYTHONPATH"] = str(Path(zkstore.__file__).parents[1])
     return found

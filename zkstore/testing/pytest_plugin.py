@@ -1,11 +1,11 @@
-"""Fixtures for pytest, available wherever zkstore is installed: a server, or three, for each test that asks.
+"""pytest fixtures that give a test its own server or ensemble. They are available wherever zkstore is installed.
 
     from kazoo.client import KazooClient
 
     def test_locks(zk_server):
         client = KazooClient(zk_server.address)
 
-Nothing is imported before a test asks, so that other tests of the same environment start as quickly as before.
+The server's code is imported only when a test uses a fixture, so other tests do not start more slowly.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def zk_server(tmp_path: Path) -> Iterator[Server]:
-    """A server of this test's own."""
+    """A standalone server for this test."""
     from zkstore.testing.servers import Server
 
     with Server(tmp_path / "zkstore") as server:
@@ -31,7 +31,7 @@ def zk_server(tmp_path: Path) -> Iterator[Server]:
 
 @pytest.fixture
 def zk_ensemble(tmp_path: Path) -> Iterator[Ensemble]:
-    """Three servers of this test's own."""
+    """An ensemble of three servers for this test."""
     from zkstore.testing.servers import Ensemble
 
     with Ensemble(3, tmp_path / "zkstore") as ensemble:

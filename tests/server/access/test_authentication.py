@@ -107,7 +107,7 @@ def test_a_provider_makes_its_scheme_fit_for_acls_though_nobody_can_prove_it() -
         ),
         (Config(enforce_auth=True, enforce_auth_schemes=frozenset({"x509"})), "give secureClientPort"),
         (Config(require_sasl=True), "sessionRequireClientSASLAuth=true: no client can log in by the scheme sasl"),
-        (Config(require_sasl=True), "name a file of users by java.security.auth.login.config (--sasl-users-file)"),
+        (Config(require_sasl=True), "name a users file with java.security.auth.login.config (--sasl-users-file)"),
     ],
 )
 def test_a_demand_that_nobody_could_meet_is_refused(config: Config, text: str) -> None:

@@ -46,7 +46,7 @@ def test_any_text_can_stand_between_quotes(text: str) -> None:
         ("A { a required; };\n}", 2, "no section begins here"),
         ("A {\n a required;\nB { a required; };", 1, "the section A does not end"),
         ("A {\n a required\n x=; };", 3, "an option has no value"),
-        ("A {\n a required y=1\n =x; };", 3, "nothing stands before the ="),
+        ("A {\n a required y=1\n =x; };", 3, "there is no name before the ="),
         ("A {\n a required x=1\n b required; };", 3, "a semicolon ends a login module"),
         ("A { /* a\n", 1, "the comment does not end"),
         ("A {\n a required x='1 }", 2, "a quote is open"),

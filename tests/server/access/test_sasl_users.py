@@ -153,7 +153,7 @@ def test_an_option_that_names_no_user_by_a_slip_is_told(tmp_path: Path, caplog: 
         ("alice=hers;", {"alice": "hers;"}, "everything after the = is the password"),
         ("alice = hers # since May", {"alice": "hers # since May"}, "everything after the = is the password"),
         ('alice = "hers', {"alice": '"hers'}, "the quote that the password begins with is not closed"),
-        ("alice = old\nalice = hers", {"alice": "hers"}, "a second password for alice; this one counts"),
+        ("alice = old\nalice = hers", {"alice": "hers"}, "a second password for alice; this one is used"),
     ],
 )
 def test_what_may_be_meant_otherwise_is_taken_as_it_stands_and_told(
@@ -201,7 +201,7 @@ def test_all_modules_of_a_section_name_users_and_an_empty_password_is_told(
 ) -> None:
     text = 'Server {\n a.B required user_bob="1";\n a.C optional user_bob="2" user_eve="" other="3";\n};'
     assert read(tmp_path, text) == {"bob": "2", "eve": ""}
-    assert "users:3: a second password for bob; this one counts" in caplog.text
+    assert "users:3: a second password for bob; this one is used" in caplog.text
     assert "users:3: the password of eve is empty: anybody can log in as that" in caplog.text
 
 
@@ -252,7 +252,7 @@ def test_a_file_that_does_not_fit_changes_nothing_and_is_told_once_without_a_sec
     users.refresh()
     assert users.passwords == {"bob": "hunter2"}
     assert "hunter" not in caplog.text
-    assert caplog.records[-1].getMessage().endswith("it names 1")
+    assert caplog.records[-1].getMessage().endswith("users: 1")
 
 
 def test_at_the_start_a_file_that_does_not_fit_is_an_error(tmp_path: Path) -> None:

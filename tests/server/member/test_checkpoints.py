@@ -219,7 +219,7 @@ async def test_without_space_there_is_no_checkpoint_and_a_later_one_has_it_all(
     with monkeypatch.context() as patch:
         patch.setattr(store, step, fail)
         assert not await checkpoints.write()
-    assert "no checkpoint is written" in caplog.text
+    assert "skipped a checkpoint" in caplog.text
     assert checkpoint_zxid(store) == 0
     fill(5)
     assert await checkpoints.write()
@@ -274,8 +274,8 @@ async def test_a_checkpoint_that_is_cancelled_leaves_the_one_before(store: Store
 @pytest.mark.parametrize(
     ("step", "error", "message"),
     [
-        ("take_snapshot", DiskFullError("no space left"), "no snapshot is copied"),
-        ("purge", DamageError("the snapshot is unsound"), "history is not purged"),
+        ("take_snapshot", DiskFullError("no space left"), "skipped a snapshot"),
+        ("purge", DamageError("the snapshot is unsound"), "could not purge history"),
     ],
 )
 async def test_trouble_with_history_does_not_spoil_the_checkpoint(
@@ -390,7 +390,7 @@ async def test_what_would_take_long_is_left_to_the_next_start_when_the_server_en
     fill(3)
     await checkpoints.write()
     fill(1_000)
-    monkeypatch.setattr("zkstore.server.member.checkpoints._LAST_S", 0.0)
+    monkeypatch.setattr("zkstore.server.member.checkpoints._SHUTDOWN_DEADLINE_S", 0.0)
     await checkpoints.write_last()
     assert checkpoint_zxid(store) == 3
     assert history.tree.dirty_count >= 1_000
@@ -407,7 +407,7 @@ async def test_a_copy_that_nobody_has_time_for_leaves_nothing_behind(
     checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
     fill(3)
     monkeypatch.setattr(store, "finish_checkpoint", ended_by(checkpoints, store.finish_checkpoint))
-    monkeypatch.setattr("zkstore.server.member.checkpoints._LAST_S", 0.0)
+    monkeypatch.setattr("zkstore.server.member.checkpoints._SHUTDOWN_DEADLINE_S", 0.0)
     assert await checkpoints.write()
     assert checkpoint_zxid(store) == 3
     assert store.snapshots.all() == []

@@ -42,7 +42,7 @@ from zkstore.zab.membership import parse
 
 @pytest.fixture
 def disk(store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
-    monkeypatch.setattr(disks, "_TRY_AGAIN_S", 0.01)
+    monkeypatch.setattr(disks, "_RETRY_S", 0.01)
     disk = Disk(store, threading.Lock())
     yield disk
     disk.close()
@@ -320,7 +320,7 @@ def test_on_a_full_disk_it_stays_in_memory_and_is_written_once_there_is_space(
 def test_no_more_is_owed_than_fits_into_memory(
     store: Store, disk: Disk, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disks, "_OWED_BYTES_MAX", 1)
+    monkeypatch.setattr(disks, "_DEFERRED_BYTES_MAX", 1)
     full = FullDisk(store, monkeypatch)
     first, second, *_ = tasks
     assert disk.submit([first], are_safe=True)
@@ -332,7 +332,7 @@ def test_no_more_is_owed_than_fits_into_memory(
 def test_a_disk_that_is_full_at_the_end_keeps_nobody_waiting(
     store: Store, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disks, "_TRY_AGAIN_S", 3600)
+    monkeypatch.setattr(disks, "_RETRY_S", 3600)
     FullDisk(store, monkeypatch)
     disk = Disk(store, threading.Lock())
     disk.submit(tasks, are_safe=True)

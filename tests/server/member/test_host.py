@@ -291,7 +291,7 @@ def test_a_full_disk_that_has_room_for_a_probe_is_not_said_to_take_writes(
     world.write(1)
     world.write_out()
     caplog.clear()
-    world.host._heed([TaskReport(Probe())])
+    world.host._handle_reports([TaskReport(Probe())])
     assert caplog.messages == []
     world.write(2)
     world.write_out()

@@ -166,7 +166,7 @@ async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
                 await trio.sleep(0.001)
         nursery.cancel_scope.cancel()
     [said] = caplog.messages
-    assert f"cannot be changed ({os.strerror(error.errno)})" in said
+    assert f"cannot be updated ({os.strerror(error.errno)})" in said
     assert zoo_cfg.read_text() == before
 
 

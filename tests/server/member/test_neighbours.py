@@ -152,7 +152,7 @@ async def test_a_server_whose_disk_is_full_stands_aside_until_there_is_space(
         monkeypatch.setattr(store.log, "set_epochs", set_epochs)
         await until(lambda: full.replica.role.is_serving)
         await until(lambda: full.replica.tree.digest == other.replica.tree.digest)
-    assert "takes no part until its disk takes writes" in caplog.text
+    assert "out of the quorum until its disk accepts writes" in caplog.text
     assert "the disk takes writes again" in caplog.text
 
 
@@ -174,7 +174,7 @@ async def test_the_only_voter_serves_reads_when_it_is_started_on_a_full_disk(
             await client.frame()
             assert (await client.ask(get_data(1, b"/a"))).code == 0
             assert (await client.ask(create(2, b"/b"))).code == -1
-            assert "writes are refused until there is space; reads go on" in caplog.text
+            assert "writes are refused until there is space; reads are still served" in caplog.text
             full.undo()
             await until(lambda: services[1].member.peer.adopted_epoch == 2)
             assert (await client.ask(create(3, b"/b"))).code == 0
@@ -229,12 +229,12 @@ async def test_why_a_leader_turns_a_server_away_is_told_once_until_it_serves_aga
     async with open_service(configs[1], lambda view: {}) as server:
         handlers = server.company.others.handlers
         for _ in range(3):
-            handlers[Note](Note("server 2 is to lead"))
+            handlers[Note](Note("server 2 was elected leader"))
             handlers[Look](Look("server 2: it knows an older configuration"))
         handlers[Follow](Follow(1, 2, -1, votes=False))
         handlers[Look](Look("server 2: it knows an older configuration"))
     assert [text.partition(":")[0] for text in caplog.messages[-4:]] == [
-        "server 2 is to lead",
+        "server 2 was elected leader",
         "no clients are served until there is a leader",
         "this server observes server 2, which leads epoch 1; clients are served",
         "no clients are served until there is a leader",
@@ -289,11 +289,11 @@ async def test_the_last_one_to_stop_waits_for_nobody_to_take_over(
 async def test_who_is_waited_for_is_said(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(neighbours, "_PATIENT_WITH_OTHERS_MS", 100)
+    monkeypatch.setattr(neighbours, "_NO_LEADER_WARNING_MS", 100)
     with trio.fail_after(DEADLINE_S):
         async with open_service(configs[1], lambda view: {}) as service, trio.open_nursery() as nursery:
             await nursery.start(service.run)
-            await until(lambda: "servers that are not reached: 2, 3" in caplog.text)
+            await until(lambda: "unreachable servers: 2, 3" in caplog.text)
             assert service.company.others.mode == "looking"
             service.stop()
 
@@ -305,13 +305,13 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
         async with running({n: replace(configs[n], ensemble=None)}) as alone, client_of(alone[n]) as client:
             await client.ask(create(1, path))
     async with running({n: configs[n] for n in (1, 2)}):
-        monkeypatch.setattr(neighbours, "_PATIENT_WITH_OTHERS_MS", math.inf)
+        monkeypatch.setattr(neighbours, "_NO_LEADER_WARNING_MS", math.inf)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
             others = third.company.others
             assert isinstance(others, Neighbours)
-            await until(lambda: "find out which is right" in others._last_obstacle)
-            others._complain_at_ms = 0
+            await until(lambda: "find out which is right" in others._last_failure)
+            others._warn_at_ms = 0
             await until(lambda: "no clients are served yet" in caplog.text)
             [warning] = [message for message in caplog.messages if "no clients are served yet" in message]
             assert "The last attempt ended: " in warning and "find out which is right" in warning
@@ -326,7 +326,7 @@ async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
 
     async with running({n: configs[n] for n in (1, 2)}) as two:
         leader = leader_of(two).member.peer.settings.server_id
-        monkeypatch.setattr(neighbours, "_PATIENT_WITH_OTHERS_MS", math.inf)
+        monkeypatch.setattr(neighbours, "_NO_LEADER_WARNING_MS", math.inf)
         monkeypatch.setattr(TreeSender, "send", take_long)
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
@@ -334,8 +334,10 @@ async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
             others = third.company.others
             assert isinstance(others, Neighbours)
             await until(lambda: third.member.peer.leader_id == leader and others.links.reaches(leader))
-            others._complain_at_ms = 0
-            await until(lambda: f"yet: server {leader} is to lead, and has yet to bring this one" in caplog.text)
+            others._warn_at_ms = 0
+            await until(
+                lambda: f"yet: server {leader} was elected leader, but has not synced this server yet" in caplog.text
+            )
             third.stop()
 
 
@@ -445,7 +447,7 @@ async def test_lines_from_before_a_client_changed_the_members_count_only_once_th
         async with running(configs) as services:
             await trio.sleep(0.5)  # longer than two ticks
             assert voters_of(leader_of(services)) == {1, 2}
-            assert "the server lines are older than the members" in caplog.text
+            assert "the server lines are older than the committed membership" in caplog.text
 
 
 async def test_data_that_was_moved_is_served_where_the_new_lines_say(
@@ -460,7 +462,7 @@ async def test_data_that_was_moved_is_served_where_the_new_lines_say(
     async with running(configs) as services:
         await until(lambda: all(service.member.members.members == moved for service in services.values()))
         assert all(b"/a" in service.replica.tree.records for service in services.values())
-    assert "the server lines name other members" in caplog.text
+    assert "the server lines differ from the committed membership" in caplog.text
 
 
 # --- a client port that moves ---------------------------------------------------------------------
@@ -522,7 +524,7 @@ async def test_a_follower_at_its_limit_has_growth_refused_at_every_server(
         tight, other = followers_of(services)
         roomy = tight._limit
         # The three share this process and its limit, so the one gets another and does not look it up again.
-        tight._limit, tight._next_limit_look_ms = roomy._replace(growth_bytes=1), 1 << 62
+        tight._limit, tight._next_limit_check_ms = roomy._replace(growth_bytes=1), 1 << 62
         await until(lambda: leader_of(services).replica.refuses_growth)
         async with client_of(other) as client:
             assert (await client.ask(create(1, b"/a", bytes(600_000)))).code == -1
@@ -530,7 +532,7 @@ async def test_a_follower_at_its_limit_has_growth_refused_at_every_server(
             tight._limit = roomy
             await until(lambda: not leader_of(services).replica.refuses_growth)
             assert (await client.ask(create(3, b"/a", bytes(600_000)))).code == 0
-    assert "MiB of 0 MiB; the leader is told, and refuses writes that grow the tree" in caplog.text
+    assert "MiB of 0 MiB; the leader is notified, and refuses writes that grow the tree" in caplog.text
 
 
 @pytest.fixture

@@ -141,7 +141,7 @@ def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, ca
 def test_a_tree_that_differs_again_soon_is_healed_once_it_may_be(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(observed, "_HEAL_EVERY_S", 1.0)
+    monkeypatch.setattr(observed, "_REPAIR_INTERVAL_S", 1.0)
 
     def spoil(server: Server) -> None:
         for path in records(server):
@@ -179,7 +179,7 @@ def test_a_leader_that_turns_it_away_is_dialled_ever_more_rarely_and_said_once_t
             return 0.0
 
     monkeypatch.setattr(observed, "Backoff", Recorded)
-    monkeypatch.setattr(observed, "_STEADY_S", 0.0)
+    monkeypatch.setattr(observed, "_STABLE_LINK_S", 0.0)
     caplog.set_level(logging.INFO)
     with Server(tmp_path, observe=voter.address) as server:
         wait_until(lambda: is_same(server, voter.ensemble))
@@ -281,7 +281,7 @@ def test_another_ensemble_changes_nothing_and_is_not_kept_busy(
     server = Server(tmp_path, observe=other.address)
     try:
         server.start(is_waiting=False)
-        wait_until(lambda: "the leader is asked again in 60 s" in caplog.text)
+        wait_until(lambda: "reconnecting to the leader in 60 s" in caplog.text)
         assert other.calls == 1
         assert caplog.text.count("comes from another ensemble") == 1
         assert records(server) == before

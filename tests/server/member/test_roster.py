@@ -134,7 +134,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
     roster.follow()
     roster.follow()
     assert [record.levelno for record in caplog.records] == [logging.WARNING]
-    assert f"no member of the ensemble {since}" in caplog.text
+    assert f"not a member of the ensemble {since}" in caplog.text
 
 
 def test_agreement_hears_who_is_of_an_ensemble_already() -> None:

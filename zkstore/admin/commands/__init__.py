@@ -1,5 +1,5 @@
-"""ZooKeeper's admin commands, `/commands/NAME`: JSON with the names and forms of its AdminServer.
+"""The admin commands at `/commands/NAME`, with the same JSON as ZooKeeper's AdminServer.
 
-`table` has most commands, `ensemble` those about other servers, and `transfers` snapshot and restore. `routes` maps
-URLs to them, and `answering` has the form of an answer and decides who may ask.
+`table` defines most commands, `ensemble` those about other servers, and `transfers` snapshot and restore. `routes` maps
+URLs to commands, and `responses` builds the JSON responses.
 """

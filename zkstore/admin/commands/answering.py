@@ -1,6 +1,6 @@
-"""The form of every answer to a command, and the refusal of callers that may not ask.
+"""Builds the JSON response of an admin command, including the response that denies access.
 
-Most errors come with status 200, because the tools that read ZooKeeper's AdminServer expect that.
+Most errors have status 200, because tools written for ZooKeeper's AdminServer expect that.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from zkstore.net.http.messages import Request, Response
 from zkstore.server.http_rights import Rights
 
 _CHALLENGE: Final = {"WWW-Authenticate": 'Basic realm="zkstore"'}
-"""This header goes with a 401, so that a browser asks its user to log in."""
+"""Sent with a 401, so that a browser prompts its user to log in."""
 
 
 def answer(
@@ -24,14 +24,14 @@ def answer(
     status: int = 200,
     headers: Mapping[str, str] | None = None,
 ) -> Response:
-    """The command's fields, its name, and what went wrong."""
+    """Return a response with the command's fields, its name and its error, if any."""
     return json_text.long_response(
         {**fields, "command": name, "error": fields.get("error", error)}, status, headers or {}
     )
 
 
 def refusal(name: str, request: Request, rights: Rights, advice: str = locality.HOW_TO_PROVE) -> Response:
-    """The answer for a caller that may not ask, in ZooKeeper's words."""
+    """Return the 401 or 403 response for a caller without permission, with ZooKeeper's error text."""
     if not (rights.proved or "authorization" in request.headers):
         return answer(name, {"advice": advice}, "Auth info is missing for the command", 401, _CHALLENGE)
     if rights.has_failed or not rights.is_let_in:

@@ -1,4 +1,4 @@
-"""What the commands over HTTP tell of the other servers."""
+"""The admin commands that describe the ensemble: `leader`, `observers`, `voting_view` and `zabstate`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ANY: Final = "0.0.0.0"
 
 
 def leader(view: ServerView, _: object) -> Mapping[str, object]:
-    """The fields of the command `leader`: the leader's id and address, and whether it is this server."""
+    """Return the leader's id and address, and whether this server is the leader."""
     ensemble = view.ensemble()
     if ensemble is None:
         return {"error": "server is not initialized"}
@@ -27,16 +27,16 @@ def leader(view: ServerView, _: object) -> Mapping[str, object]:
 
 
 def proposal_stats(view: ServerView) -> Mapping[str, object]:
-    """The sizes of a leader's proposals, which it adds to its statistics."""
+    """Return the proposal sizes that a leader adds to its stats. Other servers add nothing."""
     ensemble = view.ensemble()
     if ensemble is None or ensemble.leader_id != ensemble.server_id:
         return {}
-    last, least, most = ensemble.proposal_bytes
-    return {"proposal_stats": {"last_buffer_size": last, "min_buffer_size": least, "max_buffer_size": most}}
+    last, smallest, largest = ensemble.proposal_bytes
+    return {"proposal_stats": {"last_buffer_size": last, "min_buffer_size": smallest, "max_buffer_size": largest}}
 
 
 def observers(view: ServerView, _: object) -> Mapping[str, object]:
-    """The learners of this server that have no vote."""
+    """Return this server's non-voting learners that are in sync."""
     ensemble = view.ensemble()
     observing = (
         [] if ensemble is None else [each for each in ensemble.learners if each.is_in_step and not each.is_voter]
@@ -48,7 +48,7 @@ def observers(view: ServerView, _: object) -> Mapping[str, object]:
 
 
 def _observer(ensemble: EnsembleFigures, learner: LearnerFigures) -> Mapping[str, object]:
-    """Learners read the log, each at its own pace, so none has a queue."""
+    """Describe one observer. Each learner reads the log at its own pace, so the queue sizes are always 0."""
     member = ensemble.members.by_id.get(learner.server_id)
     return {
         "remote_socket_address": "" if member is None else f"/{_peer_addresses(member)[0]}",
@@ -64,7 +64,7 @@ def _observer(ensemble: EnsembleFigures, learner: LearnerFigures) -> Mapping[str
 
 
 def voting_view(view: ServerView, _: object) -> Mapping[str, object]:
-    """The servers that have a vote."""
+    """Return the voting members and their addresses."""
     ensemble = view.ensemble()
     voters = [] if ensemble is None else [each for each in ensemble.members.members if each.is_voter]
     return {
@@ -81,7 +81,7 @@ def voting_view(view: ServerView, _: object) -> Mapping[str, object]:
 
 
 def zabstate(view: ServerView, _: object) -> Mapping[str, object]:
-    """Where this server stands in the protocol among servers; also while there is no leader."""
+    """Return this server's Zab phase and addresses. This also works while there is no leader."""
     configured = view.config().ensemble
     if configured is None:
         return {"voting": False, "zabstate": ""}
@@ -90,8 +90,8 @@ def zabstate(view: ServerView, _: object) -> Mapping[str, object]:
     place = {
         "myid": configured.server_id,
         "is_leader": ensemble is not None and ensemble.leader_id == configured.server_id,
-        "quorum_address": _every_way(_peer_addresses(me)),
-        "election_address": _every_way(_election_addresses(me)),
+        "quorum_address": _address_forms(_peer_addresses(me)),
+        "election_address": _address_forms(_election_addresses(me)),
         "client_address": _client_address(me),
         "voting": me.is_voter,
     }
@@ -119,8 +119,8 @@ def _client_address(member: Member) -> str:
     return "" if member.client is None else str(member.client)
 
 
-def _every_way(addresses: Sequence[str]) -> Mapping[str, object]:
-    """One server's addresses in every form that Apache's server lists. Nothing checks whether they can be reached."""
+def _address_forms(addresses: Sequence[str]) -> Mapping[str, object]:
+    """Return a server's addresses in all the forms that ZooKeeper lists. Reachability is not checked."""
     ports = [int(address.rpartition(":")[2]) for address in addresses]
     return {
         "empty": False,

@@ -1,4 +1,4 @@
-"""How commands are asked: by any of their names below `admin.commandURL`, where a page lists them."""
+"""The HTTP routes of the admin commands: each name and alias below `admin.commandURL`, plus an index page."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from zkstore.server.view import ServerView
 
 
 def routes(view: ServerView) -> Iterator[Route]:
-    """The routes of all commands, of the page that lists them, and of unknown commands."""
+    """Yield the routes of all commands, of the index page, and a fallback for unknown commands."""
     url = view.config().admin_command_url
     for command in COMMANDS:
         for name in command.names:
@@ -46,8 +46,8 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
     async def handle(request: Request) -> Response:
         if command.needs_server and not view.is_serving():
             return answer(name, {}, facts.NOT_SERVING)
-        asked = CommandCall(request.query)
-        if view.is_recovering:  # There is no ACL to go by yet.
+        call = CommandCall(request.query)
+        if view.is_recovering:  # The tree is not loaded yet, so there is no ACL to check.
             if not (command.is_open or request.is_local):
                 return answer(name, {}, facts.NOT_SERVING)
         elif not command.is_open:
@@ -56,9 +56,9 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
                 return refusal(name, request, rights) if view.is_serving() else answer(name, {}, facts.NOT_SERVING)
             if command.changes:
                 await rights.demand_known_name()
-            asked = CommandCall(request.query, rights.path_filter())
+            call = CommandCall(request.query, rights.path_filter())
         if command.is_slow:
-            return answer(name, await trio.to_thread.run_sync(command.tell, view, asked))
-        return answer(name, command.tell(view, asked))
+            return answer(name, await trio.to_thread.run_sync(command.tell, view, call))
+        return answer(name, command.tell(view, call))
 
     return handle

@@ -1,4 +1,4 @@
-"""The commands that tell or reset figures, each with its fields; compared with servers of Apache 3.8 and 3.9."""
+"""The table of admin commands that report or reset stats. Their fields match Apache ZooKeeper 3.8 and 3.9."""
 
 from __future__ import annotations
 
@@ -18,29 +18,29 @@ from zkstore.version import ZOOKEEPER_VERSION
 Fields: TypeAlias = "Mapping[str, object]"
 
 _DIGEST_VERSION: Final = 0
-"""Digests are zkstore's own; Apache's have versions from 1 upwards."""
+"""Version 0 marks zkstore's own digest algorithm. Apache's versions start at 1."""
 
 _NO_SESSION: Final = SessionFigures(0, "NA", 0, 0, -1, -1, 0, 0, 0, 0, 0)
 _LONG: Final = re.compile(r"[+-]?[0-9]{1,19}", re.ASCII)
 
 
 class CommandCall(NamedTuple):
-    """The parameters that came after the address, and which paths the caller sees."""
+    """One call of a command: its query parameters, and a filter for the paths that the caller may see."""
 
     query: Mapping[str, str]
     sees: PathFilter = lambda _: ()
 
 
 class AdminCommand(NamedTuple):
-    """One command.
+    """One admin command.
 
     Attributes:
-        names: each of them calls the command; the answer has the first.
-        tell: its fields.
-        is_open: any caller may ask; otherwise `http_rights` decides.
-        needs_server: it is answered only while clients are served.
-        changes: it changes the server's state.
-        is_slow: it goes through all sessions before it knows its first field.
+        names: the primary name, which appears in the response, followed by its aliases.
+        run: returns the fields of the response.
+        is_public: any caller may run it; otherwise `http_rights` decides.
+        needs_server: it is available only while the server serves clients.
+        is_mutating: it changes the server's state.
+        is_slow: it scans all sessions before it returns, so it runs in a thread.
     """
 
     names: tuple[str, ...]
@@ -51,7 +51,7 @@ class AdminCommand(NamedTuple):
     is_slow: bool = False
 
 
-# --- what they tell -------------------------------------------------------------------------------
+# --- the commands ---------------------------------------------------------------------------------
 
 
 def _configuration(view: ServerView, _: CommandCall) -> Fields:
@@ -61,7 +61,7 @@ def _configuration(view: ServerView, _: CommandCall) -> Fields:
 
 
 def _connections(view: ServerView, _: CommandCall) -> Fields:
-    return _by_port(view, _whole_connection)
+    return _by_port(view, _connection_with_session)
 
 
 def _by_port(view: ServerView, tell: Callable[[ConnectionFigures], Fields]) -> Fields:
@@ -81,7 +81,7 @@ def _connection(figures: ConnectionFigures) -> Fields:
     }
 
 
-def _whole_connection(figures: ConnectionFigures) -> Fields:
+def _connection_with_session(figures: ConnectionFigures) -> Fields:
     session = figures.session or _NO_SESSION
     return {
         **_connection(figures),

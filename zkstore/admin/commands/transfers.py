@@ -1,8 +1,10 @@
-"""The commands that move more than figures: `snapshot` gives the whole tree as a file that Apache's server starts from,
-`restore` takes one, and `shed_connections` sends clients elsewhere.
+"""The privileged admin commands: `snapshot`, `restore` and `shed_connections`.
 
-As at Apache's server, the caller has to say who it is and needs all rights on `/`, even on this machine. ACLs are not
-inherited, so unless it is an admin (`http_rights`), every other znode has to be open to it, too.
+`snapshot` returns the whole tree as a file that Apache ZooKeeper can start from, and `restore` accepts such a file.
+`shed_connections` closes connections, so that clients move to other servers.
+
+As in ZooKeeper, the caller must authenticate and needs all permissions on `/`, even on the server's own machine. ACLs
+are not inherited, so a caller that is not an admin (see `http_rights`) also needs access to every other znode.
 """
 
 from __future__ import annotations
@@ -54,24 +56,24 @@ logger = logging.getLogger(__name__)
 
 NAMES: Final = ("restore", "shed_connections", "snapshot")
 
-_PIECE_BYTES: Final = 1 << 18
-_COUNTED: Final = {400: "error", 413: "error", 429: "rate_limited", 500: "error"}
+_CHUNK_BYTES: Final = 1 << 18
+_METRIC_BY_STATUS: Final = {400: "error", 413: "error", 429: "rate_limited", 500: "error"}
 _SHED_BYTES_MAX: Final = 4096
-_RESTORE_BYTES_MAX: Final = 1 << 50  # the disk's room is what counts
-TOO_SOON: Final = "not done: this command is running, or ran a moment ago (admin.rateLimiterIntervalInMS)"
+_RESTORE_BYTES_MAX: Final = 1 << 50  # Effectively unlimited: free disk space is the real limit.
+TOO_SOON: Final = "not done: this command is running, or ran too recently (admin.rateLimiterIntervalInMS)"
 """The error for a request that the rate limit refuses."""
-_CLOSED: Final = (
+_NO_ACCESS_ADVICE: Final = (
     f"some znodes are closed to you; log in as super or as a user that the ACL of / names, or, {HOW_TO_PROVE}"
 )
 
-_SERVER: Final = "admin:1"  # stands for an address; the socket is there already
+_SERVER: Final = "admin:1"  # A placeholder address: the socket is already connected.
 
 
 def routes(view: ServerView, url: str) -> Iterator[Route]:
-    """The routes of these commands, under each of their names."""
+    """Yield the routes of these commands, including their aliases."""
     snapshot = _guarded("snapshot", view, _Snapshots(view).handle)
     restore = _guarded("restore", view, Restoring(view).handle)
-    shed = _guarded("shed_connections", view, _shedding(view))
+    shed = _guarded("shed_connections", view, _shed_handler(view))
     for name in ("snapshot", "snap"):
         yield Route("GET", f"{url}/{name}", snapshot, changes=True)
     for name in ("restore", "rest"):
@@ -81,7 +83,7 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
 
 
 Transfer = Callable[[Request, Rights], Awaitable[Response]]
-"""Carries out a command. Raises NoAuthError if it finds a znode that is closed to the caller."""
+"""Runs a command. Raises NoAuthError if it finds a znode that the caller may not access."""
 
 
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
@@ -89,17 +91,17 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
         if not view.is_serving():
             return answer(name, {}, facts.NOT_SERVING)
         rights = Rights(view, request)
-        has_said_who = not rights.has_failed and (rights.proved or "authorization" in request.headers)
-        if not (has_said_who and rights.is_let_in and rights.has_all_rights_on_root):
+        has_credentials = not rights.has_failed and (rights.proved or "authorization" in request.headers)
+        if not (has_credentials and rights.is_let_in and rights.has_all_rights_on_root):
             return refusal(name, request, rights)
         await rights.demand_known_name()
         begin_s = trio.current_time()
         try:
             response = await transfer(request, rights)
         except NoAuthError as error:
-            return refusal(name, request, rights, "; ".join([_CLOSED, *getattr(error, "__notes__", ())]))
-        if response.status in _COUNTED:
-            view.transfers[f"{name}_{_COUNTED[response.status]}_count"] += 1
+            return refusal(name, request, rights, "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())]))
+        if response.status in _METRIC_BY_STATUS:
+            view.transfers[f"{name}_{_METRIC_BY_STATUS[response.status]}_count"] += 1
         elif name == "restore":
             view.restore_ms.add((trio.current_time() - begin_s) * 1000)
         return response
@@ -107,50 +109,51 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     return handle
 
 
-async def _demand_readable(rights: Rights, acls: Iterable[tuple[Acl, ...]]) -> None:
-    """Raises NoAuthError unless the caller may have a snapshot of znodes with these ACLs."""
+async def _require_readable(rights: Rights, acls: Iterable[tuple[Acl, ...]]) -> None:
+    """Raise NoAuthError unless the caller may take a snapshot of znodes with these ACLs."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, map(rights.may_copy, acls)):
         raise NoAuthError
 
 
-async def _demand_replaceable(rights: Rights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
-    """Raises NoAuthError unless the caller may do anything to these znodes."""
+async def _require_replaceable(rights: Rights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
+    """Raise NoAuthError unless the caller has all permissions on these znodes."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, starmap(rights.may_replace, znodes)):
         raise NoAuthError
 
 
 class _Snapshots:
-    """The command `snapshot`; it makes one at a time, in a process of its own, so that clients hardly notice."""
+    """The `snapshot` command. It exports one snapshot at a time, in a child process, to avoid stalling clients."""
 
     def __init__(self, view: ServerView) -> None:
         self._view = view
         self._limit = RateLimit(view.config().admin_command_interval_ms)
-        self._making = trio.Lock()
+        self._export_lock = trio.Lock()
 
     async def handle(self, request: Request, rights: Rights) -> Response:
-        """With `streaming=false` the snapshot is made and its size reported, but it is not sent."""
+        """Export and send a snapshot. With `streaming=false`, only report its zxid and size."""
         config = self._view.config()
         if not config.admin_snapshot_enabled:
             return answer("snapshot", {}, "snapshots are switched off by admin.snapshot.enabled=false", status=503)
-        await _demand_readable(rights, (acl for _, acl in self._view.acls()))
-        if self._making.locked() or not self._limit.allows():
+        await _require_readable(rights, (acl for _, acl in self._view.acls()))
+        if self._export_lock.locked() or not self._limit.allows():
             return answer("snapshot", {}, TOO_SOON, status=429)
-        async with self._making:
-            draft = config.data_dir / transfer_drafts.SNAPSHOT
+        async with self._export_lock:
+            temp_path = config.data_dir / transfer_drafts.SNAPSHOT
             await self._view.spare_readers()
             try:
-                made = await _export(config.data_dir, config.data_log_dir, draft)
+                made = await _export(config.data_dir, config.data_log_dir, temp_path)
                 path = Path(made["out"])
-                # A znode may have been closed meanwhile: before the export read it, or after.
+                # Check again, because an ACL may have been tightened before or after the export read it.
                 acls_now = (acl for _, acl in self._view.acls())
-                await _demand_readable(rights, chain(snapshot_reader.acls(path), acls_now))
+                await _require_readable(rights, chain(snapshot_reader.acls(path), acls_now))
                 size = path.stat().st_size
-                file = await trio.open_file(path, "rb")  # It stays readable, and the next snapshot needs the name.
+                # An open file stays readable after it is removed below, which frees the name for the next snapshot.
+                file = await trio.open_file(path, "rb")
             except (OSError, StorageError, subprocess.CalledProcessError) as error:
-                logger.error("a snapshot that was requested by HTTP failed: %s", _reason(error))
+                logger.error("a snapshot requested over HTTP failed: %s", _reason(error))
                 return answer("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
             finally:
-                await trio.to_thread.run_sync(_remove, draft)
+                await trio.to_thread.run_sync(_remove, temp_path)
         headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
         if request.query.get("streaming", "true").lower() != "true":
             await file.aclose()
@@ -158,26 +161,26 @@ class _Snapshots:
 
         async def produce(send: Send) -> None:
             async with file:
-                while piece := await file.read(_PIECE_BYTES):
-                    await send(piece)
+                while chunk := await file.read(_CHUNK_BYTES):
+                    await send(chunk)
 
         name = f'attachment; filename="{path.name}"'
         headers |= {"Content-Length": str(size), "Content-Disposition": name}
         return Response(content=produce, content_type="application/octet-stream", headers=headers)
 
 
-async def _export(data_dir: Path, log_dir: Path | None, draft: Path) -> Mapping[str, str]:
-    """Run `zkstore export` into `draft`, and return its report."""
-    await trio.to_thread.run_sync(_remove, draft)  # a crash may have left one
-    elsewhere = [] if log_dir is None else ["--log-directory", str(log_dir)]
-    command = [*memory.child_command(), "export", "--json", "--format", "apache", *elsewhere]
-    done = await trio.run_process([*command, str(data_dir), str(draft)], capture_stdout=True, capture_stderr=True)
+async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapping[str, str]:
+    """Run `zkstore export` into `temp_path`, and return its report."""
+    await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left one behind.
+    log_flags = [] if log_dir is None else ["--log-directory", str(log_dir)]
+    command = [*memory.child_command(), "export", "--json", "--format", "apache", *log_flags]
+    done = await trio.run_process([*command, str(data_dir), str(temp_path)], capture_stdout=True, capture_stderr=True)
     made: Mapping[str, str] = json.loads(done.stdout)
     return made
 
 
-def _remove(draft: Path) -> None:
-    shutil.rmtree(draft, ignore_errors=True)
+def _remove(temp_path: Path) -> None:
+    shutil.rmtree(temp_path, ignore_errors=True)
 
 
 def _reason(error: Exception) -> str:
@@ -186,12 +189,12 @@ def _reason(error: Exception) -> str:
     return getattr(error, "strerror", None) or str(error)
 
 
-def _shedding(view: ServerView) -> Transfer:
+def _shed_handler(view: ServerView) -> Transfer:
     async def handle(request: Request, rights: Rights) -> Response:
-        await _demand_replaceable(rights, view.acls())
+        await _require_replaceable(rights, view.acls())
         try:
-            wish = json_text.parsed(await request.read())
-            percentage = wish["percentage"]
+            body = json_text.parsed(await request.read())
+            percentage = body["percentage"]
         except ValueError as error:
             return answer("shed_connections", {}, f"Invalid JSON or failed to read request body: {error}", 400)
         except (KeyError, TypeError):
@@ -213,7 +216,7 @@ class RateLimit:
         self._next_s = float("-inf")
 
     def allows(self) -> bool:
-        """Whether it may be done now; then it counts as done."""
+        """Return whether the action is allowed now. If so, start the next interval."""
         now_s = trio.current_time()
         if now_s < self._next_s:
             return False
@@ -221,22 +224,23 @@ class RateLimit:
         return True
 
 
-class _NoRoomError(StorageError):
+class _NoSpaceError(StorageError):
     """A snapshot is too large for this server's disk or memory."""
 
 
-_CALLERS_FAULTS: Final = (
-    ((_NoRoomError, RequestTooLargeError), 413),
+_CLIENT_ERROR_STATUSES: Final = (
+    ((_NoSpaceError, RequestTooLargeError), 413),
     ((StorageError, BadArgumentsError, InvalidAclError), 400),
 )
 
 
 class Restoring:
-    """The command `restore`, one at a time: it writes until the tree equals a snapshot of Apache's server.
+    """The `restore` command: writes to the tree until it equals an Apache ZooKeeper snapshot.
 
-    Apache's server replaces its own tree with the snapshot, each server for itself. Here the writes are replicated, so
-    it is enough to ask one server; asking them all changes nothing more. Znodes that already have the snapshot's data
-    and ACL are not touched. Ephemerals belong to sessions, and stay as long as their parents do.
+    In ZooKeeper, each server replaces its own tree with the snapshot. Here the writes are replicated, so restoring on
+    one server is enough, and repeating it on the others changes nothing. Znodes that already have the snapshot's data
+    and ACL are not touched. Ephemerals belong to their sessions, and are kept as long as their parents are. Only one
+    restore runs at a time.
     """
 
     def __init__(self, view: ServerView) -> None:
@@ -245,24 +249,24 @@ class Restoring:
         self._restoring = trio.Lock()
 
     async def handle(self, request: Request, rights: Rights) -> Response:
-        """Returns the zxid at which the tree is as the snapshot says."""
+        """Restore the uploaded snapshot, and respond with the zxid at which the tree matches it."""
         config = self._view.config()
         if not config.admin_restore_enabled:
             return answer("restore", {}, "restore is switched off by admin.restore.enabled=false", status=503)
-        await _demand_replaceable(rights, self._view.acls())
+        await _require_replaceable(rights, self._view.acls())
         if self._restoring.locked() or not self._limit.allows():
             return answer("restore", {}, TOO_SOON, status=429)
         async with self._restoring:
-            draft = config.data_dir / transfer_drafts.RESTORE
+            temp_path = config.data_dir / transfer_drafts.RESTORE
             try:
-                await _receive(request, draft)
-                wanted = await trio.to_thread.run_sync(_read, draft)
+                await _receive(request, temp_path)
+                wanted = await trio.to_thread.run_sync(_read, temp_path)
                 now = dict(self._view.records())
-                await _demand_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
+                await _require_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
                 plan = await trio.to_thread.run_sync(_plan, now, wanted)
                 executor.demand_room(plan, config.frame_bytes_max)
-                logger.warning("%s restores a snapshot by HTTP: %d writes", request.address, len(plan.steps))
-                peer, identities = (request.acl_address, request.port or 1), _restorer(rights)
+                logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
+                peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
                 dial = dial_within(lambda theirs: self._view.adopt(theirs, peer, identities))
                 async with connect(_SERVER, dial=dial) as client:
                     warnings = await executor.carry_out(client, plan, bytes_max=config.frame_bytes_max)
@@ -271,63 +275,65 @@ class Restoring:
                 if isinstance(error, NoAuthError) and not rights.is_admin:
                     raise
                 text = "; ".join([str(error), *getattr(error, "__notes__", ())])
-                text = cut(text.replace(str(draft), "the snapshot"), MESSAGE_CHARACTERS_MAX)
-                status = next((status for kinds, status in _CALLERS_FAULTS if isinstance(error, kinds)), 500)
-                logger.error("the restore of a snapshot by HTTP failed: %s", text)
+                text = cut(text.replace(str(temp_path), "the snapshot"), MESSAGE_CHARACTERS_MAX)
+                status = next((status for kinds, status in _CLIENT_ERROR_STATUSES if isinstance(error, kinds)), 500)
+                logger.error("restoring a snapshot over HTTP failed: %s", text)
                 return answer("restore", {}, text, status=status)
             finally:
-                draft.unlink(missing_ok=True)
+                temp_path.unlink(missing_ok=True)
             for warning in warnings:
                 logger.warning("%s", warning)
             return answer("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
 
 
-def _restorer(rights: Rights) -> tuple[Identity, ...]:
-    """Whom a restore writes as. Unless that is super, the leader refuses writes to znodes that were closed meanwhile.
+def _restore_identities(rights: Rights) -> tuple[Identity, ...]:
+    """Return the identities that a restore writes as.
 
-    The snapshot's closed znodes are opened to the writer for a moment. A password of its own lets nobody else in then.
+    Unless the caller is an admin, the leader still checks ACLs, so it rejects writes to znodes that were locked down in
+    the meantime. The restore briefly grants its own identities access to the snapshot's protected znodes. A random
+    password ensures that this grants nobody else access.
     """
     if rights.is_admin:
         return (SUPER,)
     return (*rights.proved, Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode())))
 
 
-async def _receive(request: Request, draft: Path) -> None:
-    """Raises OSError, and _NoRoomError where it would take more than half of what the disk has left."""
-    left = shutil.disk_usage(draft.parent).free // 2
-    async with await trio.open_file(draft, "wb", opener=private) as file:
-        async for piece in request.body:
-            left -= len(piece)
+async def _receive(request: Request, temp_path: Path) -> None:
+    """Save the request body. Raises OSError, and _NoSpaceError if it exceeds half of the free disk space."""
+    left = shutil.disk_usage(temp_path.parent).free // 2
+    async with await trio.open_file(temp_path, "wb", opener=private) as file:
+        async for chunk in request.body:
+            left -= len(chunk)
             if left < 0:
-                raise _NoRoomError("the snapshot would take more than half of the free space in the data directory")
-            await file.write(piece)
+                raise _NoSpaceError("the snapshot would take more than half of the free space in the data directory")
+            await file.write(chunk)
 
 
-def _read(draft: Path) -> dict[bytes, bytes]:
-    """The snapshot's znodes by path, without ephemerals and ZooKeeper's own. Raises StorageError."""
+def _read(temp_path: Path) -> dict[bytes, bytes]:
+    """Return the snapshot's znodes by path, without ephemerals and system znodes. Raises StorageError."""
     guard = memory.guard("this snapshot", "Run `zkstore import` and `zkstore restore --to` elsewhere")
 
     def demand_room(needed_bytes: int = 0) -> None:
         try:
             guard(needed_bytes)
         except StorageError as error:
-            raise _NoRoomError(str(error)) from None
+            raise _NoSpaceError(str(error)) from None
 
-    demand_room(2 * draft.stat().st_size)
-    tree = snapshot_reader.read(ApacheFile(0, draft), lambda _: demand_room()).tree
-    demand_room(2 * memory.weight_bytes(draft.stat().st_size, len(tree.nodes)))  # for the records and the plan
+    demand_room(2 * temp_path.stat().st_size)
+    tree = snapshot_reader.read(ApacheFile(0, temp_path), lambda _: demand_room()).tree
+    demand_room(2 * memory.weight_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
     conversion.settle(tree, 0)
     wanted = subtrees.placed(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
     for path in wanted:
         if fault := flaw(path):
-            raise DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=draft)
+            raise DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=temp_path)
     return wanted
 
 
 def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
-    """The writes that turn `now` into `wanted`.
+    """Plan the writes that turn `now` into `wanted`.
 
-    An ephemeral is deleted if its parent is, or if a znode needs its path.
+    An ephemeral is deleted only if its parent is deleted, or if the snapshot has a znode at its path.
     """
     changes = []
     for path in sorted(now.keys() | wanted.keys()):

@@ -1,9 +1,9 @@
-"""`/metrics` for Prometheus. The metrics themselves are in `zkstore.server.metrics.table`.
+"""The `/metrics` endpoint for Prometheus. The metrics themselves are defined in `zkstore.server.metrics.table`.
 
 scraping     the route
 exposition   the text format
-process      the metrics of the process: processor, memory, threads
-port         the port of its own that `metricsProvider.*` asks for
+process      process metrics: CPU, memory, threads
+port         the dedicated port that `metricsProvider.*` configures
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 FILES: Final = Path(__file__).with_name("files")
-"""What Prometheus and Grafana need: prometheus.yml, alerts.yml and dashboard.json."""
+"""The folder with the files for Prometheus and Grafana: prometheus.yml, alerts.yml and dashboard.json."""
 
 
 def alerts() -> list[tuple[str, str, str]]:
-    """Each alert's name, meaning and remedy, as its annotations in alerts.yml have them."""
+    """Return each alert's name, description and action, from its annotations in alerts.yml."""
     pattern = r'- alert: (\w+)\n.*?description: "([^"]*)"\s+action: "([^"]*)"'
     return re.findall(pattern, (FILES / "alerts.yml").read_text(), re.DOTALL)

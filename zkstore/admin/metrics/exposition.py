@@ -1,7 +1,7 @@
-"""Metrics as Prometheus reads them: text format 0.0.4.
+"""Renders metrics in Prometheus' text format 0.0.4.
 
-The library gives each counter a name with `_total`, as ZooKeeper does from 3.10 on; 3.6 to 3.9 and their dashboards use
-the name without it. So each counter appears under both names.
+The Prometheus library appends `_total` to each counter's name, as ZooKeeper does from 3.10 on. ZooKeeper 3.6 to 3.9 and
+their dashboards use the plain name. So each counter is exported under both names.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _QUANTILES: Final = tuple(map(str, QUANTILES))
 
 
 class _Collected(Collector):
-    """Hands finished families to the library, which asks for a collector."""
+    """Wraps ready-made metric families in the collector interface that the library requires."""
 
     def __init__(self, families: Iterable[Family]) -> None:
         self._families = families
@@ -40,18 +40,20 @@ class _Collected(Collector):
 
 
 def text(readings: Sequence[Reading], process: Process) -> bytes:
-    """What `/metrics` answers."""
+    """Return the body of a `/metrics` response."""
     aliases = [
         Reading(metric._replace(name=alias, meaning=f"same as {metric.name}"), values)
         for metric, values in readings
         for alias in metric.aliases
     ]
     all_readings = [*readings, *aliases]
-    return b"".join((_text([_release()]), _both(all_readings), _always_zero(), _text(process.families())))
+    return b"".join(
+        (_text([_release()]), _text_with_counter_aliases(all_readings), _always_zero(), _text(process.families()))
+    )
 
 
-def _both(readings: Sequence[Reading]) -> bytes:
-    """Counters by both of their names."""
+def _text_with_counter_aliases(readings: Sequence[Reading]) -> bytes:
+    """Render the readings, with each counter under both of its names."""
     counters = _text(_family(reading) for reading in readings if reading.metric.kind == COUNTER)
     gauges_and_summaries = _text(_family(reading) for reading in readings if reading.metric.kind != COUNTER)
     return gauges_and_summaries + _TOTAL.sub(rb"\1\2", counters) + counters
@@ -60,7 +62,9 @@ def _both(readings: Sequence[Reading]) -> bytes:
 @cache
 def _always_zero() -> bytes:
     nothing = Distribution(0, 0, (nan,) * len(QUANTILES))
-    return _both([Reading(metric, {"": nothing if metric.kind == SUMMARY else 0}) for metric in ALWAYS_ZERO])
+    return _text_with_counter_aliases(
+        [Reading(metric, {"": nothing if metric.kind == SUMMARY else 0}) for metric in ALWAYS_ZERO]
+    )
 
 
 def _text(families: Iterable[Family]) -> bytes:

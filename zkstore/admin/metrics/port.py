@@ -1,4 +1,4 @@
-"""The port that Prometheus scrapes, where the configuration names one (`metricsProvider.*`): `/metrics` and no more."""
+"""The dedicated metrics port (`metricsProvider.*`), which serves only `/metrics`."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ logger = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callable[[ServerView], None]]:
-    """Keep the port open within the context. Call what it yields once the server exists. Raises ConfigError.
+    """Keep the port open within the context. Raises ConfigError.
 
-    `names`: see `HttpServer`. If the port cannot be opened, the log says so, and the server does without.
+    Yields a callback, to be called with the server's view once it has recovered. For `names`, see `HttpServer`. If the
+    port cannot be opened, the server logs a warning and runs without it.
     """
     certificates = _certificates(config)
     listeners = _listen(config)
@@ -38,7 +39,7 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
         connections_max=descriptors.http_bounds().metrics_connections,
     )
 
-    def tell_of(view: ServerView) -> None:
+    def attach(view: ServerView) -> None:
         """Switch to the routes of the recovered server."""
         server.routes = Routes(scraping.routes(view, is_for_scraping=True))
 
@@ -47,11 +48,11 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
             nursery.start_soon(server.run, listeners)
         if certificates is not None:
             nursery.start_soon(certificates.watch)
-        yield tell_of
+        yield attach
         nursery.cancel_scope.cancel()
 
 
-def _wanted(config: Config) -> list[tuple[int, Encryption]]:
+def _configured_ports(config: Config) -> list[tuple[int, Encryption]]:
     plain, secure = config.metrics_port, config.metrics_secure_port
     if config.metrics_enabled is False or (config.metrics_enabled is None and plain is None and secure is None):
         return []
@@ -66,18 +67,18 @@ def _wanted(config: Config) -> list[tuple[int, Encryption]]:
 
 def _listen(config: Config) -> list[Listener]:
     listeners = []
-    for port, encryption in _wanted(config):
+    for port, encryption in _configured_ports(config):
         try:
             listeners += listen(config.metrics_host, port, None, encryption)
         except OSError as error:
             key = f"metricsProvider.{'https' if encryption is Encryption.TLS else 'http'}Port"
-            namesake = config.other_setting_with_port(key, port) if error.errno == errno.EADDRINUSE else ""
+            conflict = config.other_setting_with_port(key, port) if error.errno == errno.EADDRINUSE else ""
             logger.warning(
                 "no metrics at %s:%d: cannot listen there (%s%s); choose another %s",
                 config.metrics_host,
                 port,
                 error.strerror or error,
-                f": {namesake} is {port}, too" if namesake else "",
+                f": {conflict} is {port}, too" if conflict else "",
                 key,
             )
         else:
@@ -109,7 +110,10 @@ def _certificates(config: Config) -> Certificates | None:
 
 
 def _client_auth(config: Config) -> ClientAuth:
-    """As in ZooKeeper, `need` wins over `want`, and both are true by default. Raises ConfigError."""
+    """Choose the client authentication mode. Raises ConfigError.
+
+    As in ZooKeeper, `need` takes precedence over `want`, and both default to true.
+    """
     if config.metrics_ca_file is None:
         if config.metrics_needs_client_auth:
             raise ConfigError(

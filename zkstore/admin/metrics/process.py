@@ -1,12 +1,12 @@
-"""The process itself: by Prometheus' standard names, and by those that Java's servers have, where they fit.
+"""Process metrics, under Prometheus' standard names and, where they fit, under the names that a JVM exports.
 
-jvm_memory_bytes_used, _committed, _max     the resident memory and its limit, all as area="heap"
+jvm_memory_bytes_used, _committed, _max     resident memory and its limit, all as area="heap"
 jvm_memory_pool_bytes_used and so on        the same, as pool="heap": there are no generations and no buffer pools
 jvm_threads_current, _daemon, _peak         threads
-jvm_threads_state {state="RUNNABLE"}        the same: Python does not tell which threads wait
+jvm_threads_state {state="RUNNABLE"}        all threads, because Python does not report which ones are waiting
 jvm_threads_deadlocked                      always 0
-jvm_classes_loaded                          Python's modules
-jvm_gc_collection_seconds {gc="python"}     Python's collector of cyclic garbage
+jvm_classes_loaded                          loaded Python modules
+jvm_gc_collection_seconds {gc="python"}     Python's cyclic garbage collector
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from zkstore.server import descriptors, memory
 
 
 class Collections:
-    """Counts Python's collections of garbage, and how long they took."""
+    """Counts Python's garbage collections and their total duration."""
 
     def __init__(self) -> None:
         self.count = 0
         self.seconds = self._began_s = 0.0
 
     def __call__(self, phase: str, _: dict[str, int]) -> None:
-        """Called by `gc`."""
+        """Record the start or the end of a collection. This is a `gc` callback."""
         if phase == "start":
             self._began_s = time.perf_counter()
         else:
@@ -43,7 +43,7 @@ class Collections:
 
 
 COLLECTIONS: Final = Collections()
-"""The process has one collector, however many servers a test runs in it."""
+"""A global, because a process has one garbage collector even if a test runs several servers in it."""
 
 
 class Process:
@@ -58,15 +58,18 @@ class Process:
             gc.callbacks.append(COLLECTIONS)
 
     def families(self) -> Iterator[Metric]:
-        """The current values, in the form of Prometheus' library."""
+        """Yield the current values as metric families of the Prometheus library."""
         yield from self._standard()
         yield from self._collector.collect()
         if self._with_java_names:
             yield from self._java()
 
     def _standard(self) -> Iterator[Metric]:
-        """The library's own collector lists all descriptors, which takes 15 ms where there are 10,000 clients."""
-        yield CounterMetricFamily("process_cpu_seconds", "processor time", time.process_time())
+        """Yield the standard process metrics.
+
+        The library's own collector lists every file descriptor, which is slow with thousands of clients.
+        """
+        yield CounterMetricFamily("process_cpu_seconds", "CPU time", time.process_time())
         yield GaugeMetricFamily("process_resident_memory_bytes", "resident memory", memory.resident_bytes())
         yield GaugeMetricFamily("process_start_time_seconds", "start time, in seconds since 1970", system.started_s())
         yield GaugeMetricFamily("process_open_fds", "open files and sockets", descriptors.open_count())
@@ -82,7 +85,8 @@ class Process:
             ("committed", "resident memory, all counted as heap", resident, 0),
             ("max", "memory that the server may use", allowed, -1),
         ):
-            for end in (f"bytes_{name}", f"{name}_bytes"):  # Old and new releases of Java's library differ.
+            # Old and new releases of the Java client library use different names.
+            for end in (f"bytes_{name}", f"{name}_bytes"):
                 areas = GaugeMetricFamily(f"jvm_memory_{end}", meaning, labels=["area"])
                 areas.add_metric(["heap"], heap)
                 areas.add_metric(["nonheap"], nonheap)

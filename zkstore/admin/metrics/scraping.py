@@ -1,4 +1,4 @@
-"""The route `/metrics`. It reads the values in the server's loop, and makes the text in a thread."""
+"""The `/metrics` route. It reads the values in the server's event loop, and renders the text in a thread."""
 
 from __future__ import annotations
 
@@ -18,22 +18,25 @@ if TYPE_CHECKING:
 
 
 def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route]:
-    """`/metrics`. Names of znodes go only to callers on this machine, unless the port `is_for_scraping` alone."""
-    scraping = _Scraping(view, is_for_scraping=is_for_scraping)
+    """Yield the `/metrics` route.
+
+    Metrics that contain znode names go only to local callers, unless this is the dedicated port (`is_for_scraping`).
+    """
+    scraping = _ScrapeHandler(view, is_for_scraping=is_for_scraping)
     yield Route("GET", "/metrics", scraping.answer, takes_any_host=True, is_same_for_all=is_for_scraping)
 
 
 async def recovers(_: Request) -> Response:
-    """What `/metrics` answers before there is a server to look at."""
+    """Respond to `/metrics` with a 503 while the server is recovering."""
     raise HttpError(503, "the server is still recovering its data; try again when that is done")
 
 
-class _Scraping:
+class _ScrapeHandler:
     def __init__(self, view: ServerView, *, is_for_scraping: bool) -> None:
         self._view = view
         self._is_for_scraping = is_for_scraping
         self._process: Process | None = None
-        self._making = trio.Lock()
+        self._render_lock = trio.Lock()
         self._count = 0
         self._newest: dict[bool, tuple[int, Response]] = {}
 
@@ -41,9 +44,11 @@ class _Scraping:
         if self._view.is_recovering:
             return await recovers(request)
         has_names = self._is_for_scraping or Rights(self._view, request).is_local
-        asked_after = self._count
-        async with self._making:  # Callers that have waited together share one answer, so a crowd costs two.
-            if has_names not in self._newest or self._newest[has_names][0] <= asked_after:
+        count_at_arrival = self._count
+        async with (
+            self._render_lock
+        ):  # Callers that wait together share one response, so a burst renders at most twice.
+            if has_names not in self._newest or self._newest[has_names][0] <= count_at_arrival:
                 self._count += 1
                 readings = [each for each in for_prometheus(self._view) if has_names or not each.metric.names_znodes]
                 content, content_type = await trio.to_thread.run_sync(self._text, readings)
@@ -51,7 +56,7 @@ class _Scraping:
             return self._newest[has_names][1]
 
     def _text(self, readings: Sequence[Reading]) -> tuple[bytes, str]:
-        # Importing the library would add a tenth to a small server's start, so the first scrape imports it.
+        # The first scrape imports the Prometheus library, to keep startup fast.
         from zkstore.admin.metrics import exposition, process
 
         if self._process is None:

@@ -1,8 +1,8 @@
 """Authentication of clients, of other servers and of the server's owner.
 
-authentication    certificates, schemes and SASL users, loaded as a `Config` says
-sasl_users        the file of SASL users; `jaas` parses Java's format of it
-kerberos          log-ins by Kerberos ticket
-owner_token       the token that proves the server's owner
+authentication    loads the certificates, schemes and SASL users that a `Config` names
+sasl_users        the SASL users file; `jaas` parses Java's format for it
+kerberos          logins with a Kerberos ticket
+owner_token       the token that authenticates the server's owner
 peer_access       which servers may connect to the peer port
 """

@@ -1,4 +1,4 @@
-"""`Authentication`: what a `Config` says about TLS, SASL and identities, checked as a whole and loaded."""
+"""Validates the TLS, SASL and ACL scheme settings of a `Config`, and loads the files that they name."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ HOW_TO_LOG_IN: Final = (
 """Shown wherever users are set up: without that option, those clients fail even with the right password."""
 
 _SUPER: Final = "super"
-_HOW_TO_SERVE: Final = {
-    "sasl": "name a file of users by java.security.auth.login.config (--sasl-users-file)",
+_HOW_TO_ENABLE: Final = {
+    "sasl": "name a users file with java.security.auth.login.config (--sasl-users-file)",
     "x509": "give secureClientPort and the certificates that it needs",
 }
 
@@ -34,12 +34,12 @@ class Authentication(NamedTuple):
     """What the ports and the replica need to authenticate clients and servers.
 
     Attributes:
-        certificates: None where no TLS is spoken with clients.
-        peer_certificates: None where none is spoken with other servers.
-        acl_schemes: those that ACLs may name besides `world` and `auth`.
-        demanded_schemes: a client must prove an identity of one of them first; empty demands none.
-        sasl: None where nobody can log in by it.
-        users: those of a file, None where there is no file.
+        certificates: None if clients do not use TLS.
+        peer_certificates: None if the servers do not use TLS with each other.
+        acl_schemes: the schemes that ACLs may use, besides `world` and `auth`.
+        required_schemes: a client must first authenticate with one of these. If empty, none is required.
+        sasl: None if SASL is off.
+        users: the SASL users file, or None if there is none.
     """
 
     certificates: Certificates | None
@@ -57,12 +57,12 @@ def load(config: Config) -> Authentication:
         fixed[_SUPER] = config.sasl_super_password
     users = None
     if config.sasl_users_file is not None:
-        from zkstore.server.access.sasl_users import SaslUsers  # Most servers have no such file.
+        from zkstore.server.access.sasl_users import SaslUsers  # Imported lazily: most servers have no such file.
 
         users = SaslUsers(config.sasl_users_file, config.sasl_section, fixed)
     passwords = fixed if users is None else users.passwords
     sasl = None
-    if passwords or users is not None:  # A file that names nobody yet may do so later.
+    if passwords or users is not None:  # An empty users file may gain users on a reload.
         begin_kerberos = _kerberos(config, users)
         sasl = SaslSettings(passwords, config.sasl_super_users, config.allow_sasl_failed, begin_kerberos)
         if passwords or begin_kerberos is None:
@@ -74,11 +74,11 @@ def load(config: Config) -> Authentication:
         schemes |= {"x509"}
     if sasl is not None:
         schemes |= {"sasl"}
-    return Authentication(*_certificates(config), schemes, _demanded(config, schemes), sasl, users)
+    return Authentication(*_certificates(config), schemes, _required_schemes(config, schemes), sasl, users)
 
 
 def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogIn] | None:
-    """What begins a log-in by ticket, where the file of users names the server's keys."""
+    """Return a factory for Kerberos logins, or None if the users file names no server keys."""
     if users is None or users.keys is None:
         return None
     from zkstore.server.access import kerberos
@@ -87,11 +87,11 @@ def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogIn
 
 
 def _certificates(config: Config) -> tuple[Certificates | None, Certificates | None]:
-    """The certificates for clients, and those for other servers."""
+    """Return the certificates for clients, and those for other servers."""
     peers = None if config.ensemble is None else config.ensemble.tls
     if not config.speaks_tls and peers is None:
         return None, None
-    from zkstore.net.certificates import Certificates  # A server without TLS is spared this import.
+    from zkstore.net.certificates import Certificates  # Imported lazily: only TLS needs it.
 
     return (
         Certificates(tls_settings(config)) if config.speaks_tls else None,
@@ -100,7 +100,7 @@ def _certificates(config: Config) -> tuple[Certificates | None, Certificates | N
 
 
 def tls_settings(config: Config) -> TlsSettings:
-    """The server's certificate for clients, and what it demands of theirs. Raises ConfigError."""
+    """Return the TLS settings of the client port. Raises ConfigError."""
     if config.tls_certificate_file is None:
         raise ConfigError(
             "TLS needs ssl.keyStore.location (--tls-certificate-file): name a PEM file with the server's certificate "
@@ -123,16 +123,16 @@ def tls_settings(config: Config) -> TlsSettings:
     )
 
 
-def _demanded(config: Config, schemes: frozenset[str]) -> frozenset[str]:
+def _required_schemes(config: Config, schemes: frozenset[str]) -> frozenset[str]:
     if config.require_sasl:
-        key, demanded = "sessionRequireClientSASLAuth=true", frozenset({"sasl"})
+        key, required = "sessionRequireClientSASLAuth=true", frozenset({"sasl"})
     elif config.enforce_auth:
-        key, demanded = "enforce.auth.enabled=true", config.enforce_auth_schemes
-        if not demanded:
+        key, required = "enforce.auth.enabled=true", config.enforce_auth_schemes
+        if not required:
             raise ConfigError(f"{key} needs enforce.auth.schemes: name at least one, for example digest,x509")
     else:
         return frozenset()
-    for scheme in sorted(demanded - schemes):
-        how = _HOW_TO_SERVE.get(scheme, f"this server has {', '.join(sorted(schemes))}; name one of these")
+    for scheme in sorted(required - schemes):
+        how = _HOW_TO_ENABLE.get(scheme, f"this server has {', '.join(sorted(schemes))}; name one of these")
         raise ConfigError(f"{key}: no client can log in by the scheme {scheme}; {how}")
-    return demanded
+    return required

@@ -1,14 +1,13 @@
 """A parser for Java's login configurations (JAAS): sections, their login modules, and the modules' options.
 
     Server {                                                          // a section
-        org.apache.zookeeper.server.auth.DigestLoginModule required   // a module, and whether it must agree
+        org.apache.zookeeper.server.auth.DigestLoginModule required   // a module and its control flag
         user_bob="secret";                                      // its options; the semicolon ends the module
     };
 
-Source: javax.security.auth.login.Configuration, and java.io.StreamTokenizer for quotes and escapes. What Java refuses
-is taken where it can mean one thing only: comments after `#`, single quotes, a missing last semicolon.
-
-Messages name the line, and never what stands there: it may be a password.
+Source: javax.security.auth.login.Configuration, and java.io.StreamTokenizer for quotes and escapes. The parser also
+accepts unambiguous input that Java rejects: `#` comments, single quotes and a missing last semicolon. Error messages
+give the line number but never the line's text, which may contain a password.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _OUTSIDE: Final = re.compile(rf"""("(?:[^"\\\r\n]|\\[^\r\n])*")|{_COMMENT}""", r
 
 
 class Option(NamedTuple):
-    """`key=value` of a module."""
+    """One `key=value` option of a login module."""
 
     key: str
     value: str
@@ -47,7 +46,7 @@ class Option(NamedTuple):
 
 
 class Module(NamedTuple):
-    """One login module of a section; `name` is empty where the file names only options."""
+    """One login module of a section. `name` is empty if the file gives only options."""
 
     name: str
     options: list[Option]
@@ -55,12 +54,12 @@ class Module(NamedTuple):
 
     @property
     def is_kerberos(self) -> bool:
-        """Whether it logs in by tickets."""
+        """Whether this is the Kerberos login module."""
         return self.name.endswith("Krb5LoginModule")
 
     @property
     def values(self) -> dict[str, str]:
-        """The values of its options, by key."""
+        """The module's options as a dictionary."""
         return {option.key: option.value for option in self.options}
 
 
@@ -73,7 +72,7 @@ class Section(NamedTuple):
 
 
 class _Token(NamedTuple):
-    """`mark` is one of `{};=`, or empty for a word, quoted or not."""
+    """A token. `mark` is one of `{};=`, or empty for a quoted or unquoted word."""
 
     mark: str
     text: str
@@ -84,20 +83,20 @@ _END: Final = "end"
 
 
 def is_jaas(text: str) -> bool:
-    """Whether a section begins anywhere outside of comments."""
+    """Return whether the text has the start of a section anywhere outside comments."""
     return _SECTION.search(_OUTSIDE.sub(lambda match: match[1] or " ", text)) is not None
 
 
 def unescape(text: str) -> str:
-    """What stood between quotes, as Java takes it: `\\"`, `\\\\`, `\\t`, `\\101`."""
+    r"""Resolve escapes in a quoted string as Java does: `\\"`, `\\\\`, `\\t`, `\\101`."""
     return _ESCAPE.sub(_character, text)
 
 
 def parse(text: str, name: str) -> list[Section]:
-    """All sections, in their order.
+    """Return all sections in order.
 
     Raises:
-        ConfigError: it does not parse; `name` is the file to point at.
+        ConfigError: the text does not parse. The message names the file `name`.
     """
     return list(_Parser(text, name).sections())
 
@@ -108,7 +107,7 @@ def _character(match: re.Match[str]) -> str:
 
 
 class _Parser:
-    """A parser that looks one token ahead."""
+    """A parser with one token of lookahead."""
 
     def __init__(self, text: str, name: str) -> None:
         self._name = name
@@ -140,7 +139,7 @@ class _Parser:
         while self._next.mark not in (";", "}", "{", _END):
             token = self._take()
             if token.mark:
-                raise self._error(token, 'nothing stands before the =; write options as user_bob="secret"')
+                raise self._error(token, 'there is no name before the =; write options as user_bob="secret"')
             if self._next.mark == "=":
                 self._take()
                 options.append(Option(token.text, self._value(token), token.line))
@@ -192,5 +191,5 @@ class _Parser:
             line += len(_LINE_END.findall(match[0]))
         yield _Token(_END, "", line)
 
-    def _error(self, token: _Token, complaint: str) -> ConfigError:
-        return ConfigError(f"{self._name}:{token.line}: {complaint}")
+    def _error(self, token: _Token, message: str) -> ConfigError:
+        return ConfigError(f"{self._name}:{token.line}: {message}")

@@ -1,11 +1,11 @@
-"""Clients that log in by a Kerberos ticket: SASL's mechanism GSSAPI (RFC 4752), server's side.
+"""The server's side of Kerberos authentication: the SASL mechanism GSSAPI (RFC 4752).
 
-    client: a ticket for this server      server: proof that it has the key
-    client: (nothing)                     server: what it could guard afterwards: nothing
-    client: agreed, and the id to act as  server: (nothing)
+    client: a service ticket                  server: proof that it holds the service key
+    client: (empty)                           server: the security layers on offer: none
+    client: accepts, sends authorization id   server: (empty)
 
-As with passwords, the id to act as is ignored: a client is the principal that it proves. Nothing that follows is
-guarded, as at Apache's server; that is for TLS.
+As with passwords, the authorization id is ignored: a client acts as the principal that it authenticates as. As in
+ZooKeeper, SASL does not protect the traffic that follows; use TLS for that.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ logger = logging.getLogger(__name__)
 
 
 class KerberosLogIn:
-    """One log-in; see `replica.sasl.SaslLogIn`."""
+    """One Kerberos login. See `replica.sasl.SaslLogIn`."""
 
     __slots__ = ("_context", "_has_offered", "_name", "user")
 
     def __init__(self, credential: Credential, name: Callable[[str], str]) -> None:
-        """`name` makes a user of the client's principal."""
+        """`name` maps the client's principal to a user name."""
         self._context = AcceptingContext(credential)
         self._name = name
         self._has_offered = False
         self.user: str | None = None
 
     def step(self, token: bytes) -> bytes | None:
-        """The answer to the client's `token`. Raises AuthFailedError."""
+        """Process the client's `token`, and return the reply. Raises AuthFailedError."""
         try:
             return self._step(token)
         except GssError as error:
@@ -58,7 +58,7 @@ class KerberosLogIn:
 
 
 def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLogIn]:
-    """What begins a log-in, with the keys that `users` names at that moment. Raises ConfigError if there are none."""
+    """Return a factory for logins, which uses the current keys in `users`. Raises ConfigError if there are none."""
     if config.kerberos_file is not None:
         gssapi.use_configuration(config.kerberos_file)
     rules = NameRules(parse_rules(config.kerberos_rules), config.kerberos_no_host, config.kerberos_no_realm)
@@ -77,9 +77,9 @@ def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLog
 
 
 def load(keys: ServerKeys | None) -> Credential:
-    """The server's credential from its keytab. Raises ConfigError if the keys are missing."""
+    """Load the server's credential from its keytab. Raises ConfigError if the keys are missing."""
     if keys is None:
-        raise ConfigError("nobody can log in by Kerberos any more: the file of users names no keys for it")
+        raise ConfigError("nobody can log in by Kerberos any more: the users file names no Kerberos keys")
     try:
         return Credential(CredentialUse.ACCEPT, keys.principal, {} if keys.keytab is None else {"keytab": keys.keytab})
     except GssError as error:

@@ -1,9 +1,9 @@
-"""The token that proves a server's owner (`net.locality`), and where the server leaves it for those who may read it.
+"""The token that authenticates a server's owner (see `net.locality`), and the files that store it.
 
-    owner-token   the token alone, for scripts
-    owner-link    the address of the page with the token in it, if the server has an HTTP port
+    owner-token   the bare token, for scripts
+    owner-link    the web UI's URL with the token in it, if the server has an HTTP port
 
-Both lie in the data directory. Each start makes a new token, so neither file has to outlive a crash.
+Both files are in the data directory. Each start generates a new token, so neither file has to survive a crash.
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ logger = logging.getLogger(__name__)
 TOKEN_FILE: Final = "owner-token"
 LINK_FILE: Final = "owner-link"
 IN_IMAGE: Final = "IN_ZKSTORE_IMAGE"
-"""The container image sets this variable for its server, which an init process may have started."""
+"""The container image sets this variable. Checking for PID 1 would miss a server that an init process started."""
 _BYTES_MAX: Final = 1000
 
 
 def new() -> str:
-    """A token that nobody can guess, and that a double click selects whole."""
+    """Generate a random token. It is hexadecimal, so that a double click selects all of it."""
     return secrets.token_hex(24)
 
 
 def link(host: str, port: int, token: str, *, is_secure: bool = False) -> str:
-    """The link to the page at a listener; "" where it has no loopback address, from which alone the token counts."""
+    """Return the web UI's URL for a listener, or "" if it is not on loopback, the only place where the token works."""
     host = "127.0.0.1" if host in ("0.0.0.0", "::") else host
     where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     return f"http{'s' if is_secure else ''}://{where}/?token={token}" if is_loopback(host) else ""
 
 
 def is_in_container() -> bool:
-    """Whether this is a container's main program. All that it prints goes to a log, even at a terminal (`-t`)."""
+    """Return whether this is a container's main program, whose output is logged even with a terminal (`-t`)."""
     return os.getpid() == 1 or IN_IMAGE in os.environ
 
 
 def show_at_terminal(line: str) -> bool:
-    """Print a line with the token in it, if this process has a terminal that no log reads. Returns whether it has."""
+    """Print a line that contains the token, but only to a terminal that is not logged. Return whether it printed."""
     terminals = [stream for stream in (sys.stderr, sys.stdout) if stream is not None and stream.isatty()]
     for stream in () if is_in_container() else terminals:
         with suppress(OSError):
@@ -56,7 +56,7 @@ def show_at_terminal(line: str) -> bool:
 
 
 def leave(data_dir: Path, token: str, link: str) -> None:
-    """Replace the files. The server must hold the directory's lock; it goes on where they cannot be written."""
+    """Replace both files. The caller must hold the directory's lock. A failure is only logged."""
     try:
         for name in (TOKEN_FILE, LINK_FILE):
             (data_dir / name).unlink(missing_ok=True)
@@ -69,9 +69,9 @@ def leave(data_dir: Path, token: str, link: str) -> None:
 
 
 def read(path: Path, *, user: int | None = None) -> str:
-    """The content of one of the files; "" if it does not belong to `user`. Raises OSError.
+    """Return the content of one of the files, or "" if `user` does not own it. Raises OSError.
 
-    Root sends what it reads here to another user's process, so that user must not be able to point it elsewhere.
+    Root sends this content to another user's process, so that user must not be able to redirect the read with a link.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:

@@ -1,4 +1,4 @@
-"""Which servers may connect to the peer port, and the warning at each start if strangers could."""
+"""Decides which servers may connect to the peer port, and warns at startup if unknown peers could join."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from zkstore.zab.membership import host_and_port
 
 logger = logging.getLogger(__name__)
 
-_EVERYTHING = "can join as a server, and read and write everything"
+_FULL_ACCESS = "can join as a server, and read and write everything"
 
 
 def admits_guests(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
-    """Whether servers that this one's lines do not name may come, to be in step before they are members.
+    """Return whether servers outside this one's server lines may connect, to sync before they become members.
 
-    Where nothing but the names in certificates tells the ensemble's servers from others, they may only where they are
-    expected. Elsewhere a guest has proved itself, or could as well call itself a member.
+    If host names in certificates are all that identifies a member, they may connect only when reconfig is enabled. In
+    every other setup a guest has either proved that it knows the secret, or could just as well claim a member's id.
     """
     has_proof = config.secret is not None and not config.secret.is_optional
-    goes_by_names = config.encryption is Encryption.TLS and config.tls is not None and config.tls.checks_callers
-    return reconfig_enabled or has_proof or not goes_by_names
+    relies_on_names = config.encryption is Encryption.TLS and config.tls is not None and config.tls.checks_callers
+    return reconfig_enabled or has_proof or not relies_on_names
 
 
 def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admits_guests: bool = False) -> None:
-    """Log a warning if strangers could join. With `admits_guests`, servers that are not members yet may connect."""
+    """Log a warning if unknown peers could join. `admits_guests` says whether non-members may connect."""
     places = [listener.address for listener in listeners]
     where = " and ".join(host_and_port(*place) for place in places)
-    is_for_others = not all(ip_address(host.partition("%")[0]).is_loopback for host, _ in places)
+    is_reachable_remotely = not all(ip_address(host.partition("%")[0]).is_loopback for host, _ in places)
     who, advice = "anybody who", "or certificates (sslQuorum=true), or have a firewall let in the other servers only"
     is_open = True
     if config.encryption is Encryption.TLS:
@@ -44,14 +44,14 @@ def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admit
                 "reaches the port for other servers (%s) %s. Remove the setting once all servers have the secret",
                 who,
                 where,
-                _EVERYTHING,
+                _FULL_ACCESS,
             )
-    elif is_open and is_for_others:
+    elif is_open and is_reachable_remotely:
         logger.warning(
             "%s reaches the port for other servers (%s) %s. Give all servers one secret "
             "(zkstore.ensembleSecretFile; zkstore.ensembleSecretOptional=true lets you do so one by one), %s",
             who,
             where,
-            _EVERYTHING,
+            _FULL_ACCESS,
             advice,
         )

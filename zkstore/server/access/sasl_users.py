@@ -1,16 +1,16 @@
-"""The file of SASL users: a JAAS configuration as for Apache's server, or plain lines. It is reloaded when it changes.
+"""The SASL users file: a JAAS configuration as for ZooKeeper, or plain lines. It is reloaded when it changes.
 
     Server {                                                                  # users of `zkstore serve`
         org.apache.zookeeper.server.auth.DigestLoginModule required           alice = a password
         user_alice="secret";                                            bob = another
     };
 
-A section may ask for Kerberos instead, or as well, and names the server's keys then:
+A section may enable Kerberos instead, or in addition, by naming the server's keys:
 
     com.sun.security.auth.module.Krb5LoginModule required
     useKeyTab=true keyTab="/etc/zookeeper.keytab" principal="zookeeper/zk1.example.org@EXAMPLE.ORG";
 
-Messages never hold a password.
+Error messages never contain a password.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 _SETTING: Final = "java.security.auth.login.config"
 _USER: Final = "user_"
-_OF_CLIENTS: Final = ("username", "password", "serviceName", "debug")
+_CLIENT_OPTIONS: Final = ("username", "password", "serviceName", "debug")
 _VARIABLE: Final = re.compile(r"\$\{[^{}]*\}")
 _COMMENT_LINE: Final = re.compile(r"\s*(?:\#|//|;|$)")
 _QUOTED: Final = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1\s*;?\s*(?:(?:\#|//).*)?""")
@@ -41,7 +41,7 @@ _TYPOGRAPHIC: Final = tuple("“”„‘’‚«»")
 
 
 class _User(NamedTuple):
-    """One user as the file gives it, with the line for messages."""
+    """One user from the file, with its line number for messages."""
 
     name: str
     password: str
@@ -49,12 +49,12 @@ class _User(NamedTuple):
 
 
 class ServerKeys(NamedTuple):
-    """The keys by which the server proves itself to clients that log in by Kerberos.
+    """The keys with which the server authenticates to Kerberos clients.
 
     Attributes:
         principal: such as zookeeper/zk1.example.org@EXAMPLE.ORG.
-        keytab: the file with its keys; None is the system's.
-        place: where that is said, for messages.
+        keytab: the keytab file, or None for the system's default.
+        place: the file and line of this setting, for messages.
     """
 
     principal: str
@@ -70,14 +70,14 @@ class Logins(NamedTuple):
 
 
 class SaslUsers:
-    """The users of one file and `fixed` ones. Raises ConfigError if the file does not fit at the start.
+    """The users in one file, plus `fixed` ones. Raises ConfigError if the file is invalid at startup.
 
-    A file that is replaced by one that does not fit changes nothing: the users that were read before stay, and the log
-    says why. A user who has logged in stays logged in until the connection ends.
+    If a reload finds an invalid file, the error is logged and the previous users stay in effect. A user that has logged
+    in stays logged in until its connection closes.
 
     Attributes:
-        passwords: by user. Always the same mapping; its content changes with the file.
-        keys: None where nobody logs in by Kerberos.
+        passwords: the password of each user. A reload updates this mapping in place.
+        keys: None if Kerberos is off.
     """
 
     def __init__(self, path: Path, section: str, fixed: Mapping[str, str]) -> None:
@@ -91,29 +91,29 @@ class SaslUsers:
         self.keys = found.keys
 
     async def watch(self) -> None:
-        """Look at the file every few seconds, until cancelled."""
+        """Check the file for changes every few seconds, until cancelled."""
         while True:
             await trio.sleep(LOOK_EVERY_S)
             self.refresh()
 
     def refresh(self, *, even_if_unchanged: bool = False) -> None:
-        """Read the file again if it has changed."""
+        """Reload the file if it has changed."""
         if not self._file.has_changed() and not even_if_unchanged:
             return
         try:
             found = read(self._path, self._section)
         except ConfigError as error:
-            logger.error("the file of users has an error, so the previous users stay in use. %s", error)
+            logger.error("the users file has an error, so the previous users stay in use. %s", error)
             return
         self._passwords.clear()
         self._passwords.update(found.passwords)
         self._passwords.update(self._fixed)
         self.keys = found.keys
-        logger.info("reloaded the file of users %s; it names %d", self._path, len(found.passwords))
+        logger.info("reloaded the users file %s; users: %d", self._path, len(found.passwords))
 
 
 def read(path: Path, section: str) -> Logins:
-    """The log-ins of a file. Of a JAAS file only `section` counts. Lines that may be meant otherwise are logged.
+    """Read the logins in a file, and warn about ambiguous lines. In a JAAS file, only `section` is used.
 
     Raises:
         ConfigError: the file cannot be read, or does not parse.
@@ -126,7 +126,7 @@ def read(path: Path, section: str) -> Logins:
         if not decoding.is_sound(name + password):
             raise ConfigError(f"{path}:{line}: a name or password is not UTF-8; save the file as UTF-8 text")
         if users.get(name, password) != password:
-            logger.warning("%s:%d: a second password for %s; this one counts", path, line, name)
+            logger.warning("%s:%d: a second password for %s; this one is used", path, line, name)
         users[name] = password
     if not users and keys is None:
         logger.warning(
@@ -141,7 +141,7 @@ def _read(path: Path) -> str:
     try:
         return decoding.decode(path.read_bytes())
     except FileNotFoundError:
-        raise ConfigError(f"{_SETTING}={path}: no such file; give the path of a file of users") from None
+        raise ConfigError(f"{_SETTING}={path}: no such file; give the path of a users file") from None
     except OSError as error:
         raise ConfigError(
             f"{_SETTING}={path}: cannot be read ({error.strerror}); make it readable for this user"
@@ -169,7 +169,7 @@ def _lines(text: str, path: Path) -> Iterator[_User]:
         name, equals, value = (part.strip() for part in line.partition("="))
         quoted_name = _QUOTED.fullmatch(name)
         name = quoted_name[2] if quoted_name else name
-        if not (name and equals and value.strip("=")):  # Base64 in another kind of file ends in equals signs.
+        if not (name and equals and value.strip("=")):  # Reject Base64 from another kind of file, which ends in "=".
             raise ConfigError(f"{here}: no user and password; give lines of the form user = password")
         if ":" in name or name.startswith("/*"):
             raise ConfigError(
@@ -179,7 +179,7 @@ def _lines(text: str, path: Path) -> Iterator[_User]:
         if not password:
             raise ConfigError(f"{here}: the password is empty; give lines of the form user = password")
         if name.startswith(_USER):
-            if is_quoted or value.endswith(";"):  # A line of a JAAS file.
+            if is_quoted or value.endswith(";"):  # A line copied from a JAAS file.
                 name, password = name.removeprefix(_USER), password if is_quoted else value[:-1].rstrip()
             else:
                 logger.warning(
@@ -194,7 +194,7 @@ def _lines(text: str, path: Path) -> Iterator[_User]:
 
 
 def _password(value: str, here: str) -> tuple[str, bool]:
-    """The password that is meant, and whether it stood in quotes."""
+    """Return the password in `value`, and whether it was quoted."""
     if value.startswith(_TYPOGRAPHIC):
         raise ConfigError(f'{here}: typographic quotes, as word processors make them; write "straight" ones')
     if _VARIABLE.fullmatch(value.strip("\"'")):
@@ -216,9 +216,9 @@ def _password(value: str, here: str) -> tuple[str, bool]:
 
 
 def _modules(text: str, path: Path, name: str) -> list[jaas.Module]:
-    """The login modules of the section `name`."""
+    """Return the login modules of the section `name`."""
     sections = [section for section in jaas.parse(text, str(path)) if section.name == name]
-    if not sections:  # A file for clients, or for what Apache's servers say to each other: they start with it, too.
+    if not sections:  # ZooKeeper also starts with a file that has only client or quorum sections.
         logger.warning("%s: there is no section %s; add one, or name another by sasl.serverconfig", path, name)
         return []
     if len(sections) > 1:
@@ -229,7 +229,7 @@ def _modules(text: str, path: Path, name: str) -> list[jaas.Module]:
 
 
 def _keys(modules: list[jaas.Module], path: Path) -> ServerKeys | None:
-    """What a module for Kerberos says, if there is one."""
+    """Return the server's keys from the Kerberos login module, if there is one."""
     for module in modules:
         if not module.is_kerberos:
             continue
@@ -252,7 +252,7 @@ def _from_jaas(modules: list[jaas.Module], path: Path) -> Iterator[_User]:
             continue
         for key, password, line in module.options:
             if not key.startswith(_USER):
-                if key not in _OF_CLIENTS:
+                if key not in _CLIENT_OPTIONS:
                     logger.warning("%s:%d: %s does not name a user; users are written as user_bob", path, line, key)
                 continue
             user = key.removeprefix(_USER)

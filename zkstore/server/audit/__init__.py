@@ -1,5 +1,5 @@
-"""The audit log: who changed what, a line for each change, as ZooKeeper writes it.
+"""The audit log: one line for each change and who made it, in ZooKeeper's format.
 
-events    what was done, from proposals that were committed or refused
-log       the lines, and the file that they go to
+events    turns committed and rejected proposals into events
+log       formats the events, and writes them to a file
 """

@@ -1,7 +1,7 @@
-"""Events for the audit log, made from proposals that were committed or refused.
+"""Turns committed and rejected proposals into audit events.
 
-Each server logs its own clients' writes, and all ephemeral znodes that go with their session. Of a multi every
-change is an event; one that failed is a single event.
+Each server logs the writes of its own clients, and every ephemeral znode that is deleted with its session. A successful
+multi yields one event per change, and a failed multi yields a single event.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _RIGHTS: Final = {"c": acls.CREATE, "d": acls.DELETE, "r": acls.READ, "w": acls.
 
 
 class AuditEvent(NamedTuple):
-    """One line of the log; what is None is left out. Where there are no `identities`, the server itself did it."""
+    """One line of the audit log. Fields that are None are omitted. No `identities` means the server itself."""
 
     operation: str
     session_id: int | None = None
@@ -74,7 +74,7 @@ class Done(NamedTuple):
 
 
 def done(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[Done]:
-    """The proposals that the audit log records."""
+    """Select the proposals that the audit log records."""
     found = []
     for proposal in proposals:
         asker = proposal.conversation
@@ -87,14 +87,17 @@ def done(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[Don
 
 
 def _is_end_of_session(txn: Any) -> bool:
-    """A session's end; or the deletion of ephemeral znodes that were too many for one txn, which no client asks for."""
+    """Return whether the txn closes a session, or deletes an ephemeral on behalf of a closing session.
+
+    The server issues such deletes itself when a session has too many ephemerals for one txn.
+    """
     return bool(txn[0] == CLOSE_SESSION or (txn[0] == DELETE and txn[1] and not txn[2]))
 
 
 def events(write: Done) -> Iterator[AuditEvent]:
-    """The events of one write, in order."""
+    """Yield the events of one write, in order."""
     proposal, asker, identities, has_failed = write
-    txn: Any = proposal.txn  # its kind decides its type
+    txn: Any = proposal.txn  # The txn's first field determines its type.
     if not has_failed and _is_end_of_session(txn) and (asker is None or txn[0] == CLOSE_SESSION):
         for path in txn[4] if txn[0] == CLOSE_SESSION else (txn[4],):
             yield AuditEvent(SESSION_ENDED, txn[1], path=path)
@@ -119,7 +122,7 @@ def events(write: Done) -> Iterator[AuditEvent]:
 
 
 def _changes(event: AuditEvent, txn: Any, request: bytes) -> Iterator[AuditEvent]:
-    """The events of a multi that has succeeded; its checks and changed ACLs are not logged."""
+    """Yield the events of a successful multi. Its checks and ACL changes are not logged."""
     assert txn[0] == MULTI, "a multi that succeeds makes one txn"
     asked = [op.request for op in MultiRequest.decode(Reader(request)).ops]
     modes = iter([each.flags for each in asked if isinstance(each, CreateRequest | CreateTtlRequest)])
@@ -131,7 +134,7 @@ def _changes(event: AuditEvent, txn: Any, request: bytes) -> Iterator[AuditEvent
 
 
 def _requested_path(request: bytes) -> bytes | None:
-    """Requests for one znode begin with its path; one that cannot be read has none."""
+    """Return the path at the start of a request, or None if the request is malformed."""
     try:
         return Reader(request).buffer()
     except ZkStoreError:
@@ -139,7 +142,7 @@ def _requested_path(request: bytes) -> bytes | None:
 
 
 def _requested_type(opcode: int, request: bytes) -> str | None:
-    """The flags are at the end of a create, but for a TTL after them."""
+    """Return the znode type of a create request. Its flags are the last field, unless a TTL follows them."""
     end = len(request) - (8 if opcode == Opcode.CREATE_TTL else 0)
     return _TYPES.get(int.from_bytes(request[end - 4 : end], "big"))
 

@@ -1,7 +1,7 @@
-"""The lines of the audit log, and where they go: a file that is bounded, or the server's log.
+"""Formats audit events, and writes them to a rotating file or to the server's log.
 
-A thread writes them, so that a slow disk does not delay clients. They wait only when a thousand groups of writes are
-queued, because no line may be left out.
+A thread does the writing, so that a slow disk does not delay clients. No line may be dropped, so clients do wait once a
+thousand batches of writes are queued.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ logger = logging.getLogger(__name__)
 FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
 
-_WAITING_MAX: Final = 1000
-_FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three of them fit into a message of the server's log.
+_QUEUE_MAX: Final = 1000
+_FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three such fields fit into one log message.
 _SOURCE: Final = "audit.Slf4jAuditLogger"
 
 
 @contextmanager
 def opened(config: Config) -> Iterator[AuditLog]:
-    """The log of one server that keeps one, from its start to its end."""
+    """Open a server's audit log for the duration of the context."""
     log = AuditLog(None if config.audit_file is None else config.data_dir / config.audit_file)
     try:
         yield log
@@ -52,22 +52,24 @@ def opened(config: Config) -> Iterator[AuditLog]:
 
 
 class AuditLog:
-    """Writes what servers' clients change to `path`, or to the server's log where that is None."""
+    """Writes clients' changes to `path`, or to the server's log if `path` is None."""
 
     def __init__(self, path: Path | None) -> None:
         self._file = None if path is None else _RotatingFile(path)
-        self._user = _own_name()
+        self._user = _process_user()
         self._has_begun = False
-        self._queue: Queue[tuple[float, list[Done] | AuditEvent] | None] = Queue(_WAITING_MAX)
+        self._queue: Queue[tuple[float, list[Done] | AuditEvent] | None] = Queue(_QUEUE_MAX)
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
 
     def begin(self, replica: ReplicaState) -> None:
-        """The server has started: it tells of its writes from here on. Its data directory is there, and now the file's
-        own is, too."""
+        """Log the server's start, and subscribe to the replica's writes.
+
+        The data directory exists by now, so this also creates the log file's directory.
+        """
         self._has_begun = True
         if self._file is not None:
-            with suppress(StorageError):  # The first line will say so.
+            with suppress(StorageError):  # Writing the first line will report the error.
                 make_directory(Path(self._file.baseFilename).parent)
         self._queue.put((time.time(), AuditEvent("serverStart")))
         replica.audit = self
@@ -79,7 +81,7 @@ class AuditLog:
             self._queue.put((time.time(), found))
 
     def close(self) -> None:
-        """Write what waits, and that the server stops, or has not even started."""
+        """Flush the queue, after logging that the server stops or that it failed to start."""
         last = (
             AuditEvent("serverStop", result="invoked")
             if self._has_begun
@@ -104,7 +106,7 @@ class AuditLog:
 
 
 class _RotatingFile(RotatingFileHandler):
-    """The file, with those that were full beside it as .1 to .10."""
+    """The audit log file. Full files are kept beside it, with the suffixes .1 to .10."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(
@@ -121,16 +123,17 @@ class _RotatingFile(RotatingFileHandler):
         self.emit(logging.LogRecord(__name__, logging.INFO, "", 0, text, None, None))
 
     def handleError(self, _: logging.LogRecord) -> None:
-        """Report a full disk once each time; lines are lost until there is space."""
+        """Report a write error once per outage. Lines are lost until the disk accepts writes again."""
         self._has_failed = True
         if not self._had_failed:
             logger.error("%s cannot be written, and lines are lost: %s", self.baseFilename, sys.exc_info()[1])
 
 
 def line(event: AuditEvent, time_s: float, own_name: str) -> str:
-    """As ZooKeeper's own logger writes it. Whatever users chose stays on the line and in its field.
+    """Format an event as ZooKeeper's audit logger does.
 
-    A long field loses its middle, or one request could push all other lines out of the files.
+    User-supplied text is escaped, so that it cannot leave its line or field. A long field is shortened in the middle;
+    otherwise one request could rotate all other lines out of the files.
     """
     fields = [] if event.session_id is None else [f"session={hex_text(event.session_id)}"]
     fields.append(f"user={_users(event.identities) if event.identities else own_name}")
@@ -153,7 +156,7 @@ def _second(time_s: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_s))
 
 
-@lru_cache(maxsize=8)  # few, because a key may have megabytes
+@lru_cache(maxsize=8)  # Small, because one key can take megabytes.
 def _users(identities: tuple[Identity, ...]) -> str:
     return _field(",".join(cut(acls.user_name(identity)) for identity in identities))
 
@@ -162,8 +165,8 @@ def _field(text: str) -> str:
     return on_a_line(cut(text, _FIELD_CHARACTERS_MAX))
 
 
-def _own_name() -> str:
-    """The name of this process's user, or its uid: in a container it may have no name."""
+def _process_user() -> str:
+    """Return the name of this process's user, or its uid if it has no name, as in some containers."""
     try:
         return getpass.getuser()
     except (KeyError, OSError):

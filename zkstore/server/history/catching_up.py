@@ -1,4 +1,4 @@
-"""Reads what mirrors have missed from the log, in a thread and one piece at a time, while the server goes on."""
+"""Reads the changes that mirrors have missed from the log, one piece at a time, in a worker thread."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_IDLE_S: Final = 30.0
-_QUIET_MS: Final = 1000
+_CLOSE_WHEN_IDLE_S: Final = 30.0
+_LOG_INTERVAL_MS: Final = 1000
 _AFTER_REFUSAL_S: Final = 0.01
-"""So it takes over a year, on average, to guess one ticket."""
+"""The pause after a rejected resume. It makes guessing a mirror's resume ticket take over a year on average."""
 
 
 class CatchingUp:
-    """Serves one replica's mirrors from its data directory. `settle` sends what has become ready."""
+    """Serves one replica's mirrors from its data directory. `settle` flushes the output that has become ready."""
 
     def __init__(
         self, replica: Replica, data_dir: Path, log_directory: Path | None, settle: Callable[[], object]
@@ -38,22 +38,22 @@ class CatchingUp:
         self._directories = data_dir, log_directory
         self._settle = settle
         self._open: tuple[Files, PastAcls] | None = None
-        self._is_old = False
+        self._is_stale = False
         self._quiet_until_ms = 0
-        # Not bounded, but each feed is in it once at most.
+        # Unbounded, but each feed is queued at most once.
         self._sender, self._receiver = trio.open_memory_channel[Feed](math.inf)
         replica.mirrors.recall = self._sender.send_nowait
 
     def look_anew(self) -> None:
-        """Drop what was read so far before the next piece, because something was forgotten."""
-        self._is_old = True
+        """Discard the open files before the next read, because history was erased."""
+        self._is_stale = True
 
     async def run(self) -> None:
         """Serve until cancelled."""
         while True:
-            with trio.move_on_after(math.inf if self._open is None else _IDLE_S) as waiting:
+            with trio.move_on_after(math.inf if self._open is None else _CLOSE_WHEN_IDLE_S) as waiting:
                 feed = await self._receiver.receive()
-            if self._is_old or waiting.cancelled_caught:
+            if self._is_stale or waiting.cancelled_caught:
                 self._close()
             if not waiting.cancelled_caught and feed.is_open and feed.gap is not None:
                 piece = await trio.to_thread.run_sync(self._piece, feed.gap, abandon_on_cancel=True)
@@ -63,7 +63,7 @@ class CatchingUp:
                     await trio.sleep(_AFTER_REFUSAL_S)
 
     def _close(self) -> None:
-        opened, self._open, self._is_old = self._open, None, False
+        opened, self._open, self._is_stale = self._open, None, False
         if opened is not None:
             opened[0].close()
 
@@ -72,16 +72,17 @@ class CatchingUp:
             try:
                 return self._read(gap)
             except (DamageError, MovedOnError):
-                self._close()  # What was open may be of a checkpoint that the server has replaced.
+                self._close()  # The open files may belong to a checkpoint that has since been replaced.
                 return self._read(gap)
         except (StorageError, OSError, MemoryError) as error:
-            if self._replica.now_ms >= self._quiet_until_ms:  # A client can cause this as often as it likes.
-                self._quiet_until_ms = self._replica.now_ms + _QUIET_MS
+            # Rate-limit the log line, because a client can trigger it at will.
+            if self._replica.now_ms >= self._quiet_until_ms:
+                self._quiet_until_ms = self._replica.now_ms + _LOG_INTERVAL_MS
                 logger.info("a mirror of %r cannot resume after %#x: %s", text_of(gap.top), gap.after_zxid, error)
             return None
 
     def _read(self, gap: Gap) -> Piece:
-        # Imported here, so that a server starts sooner.
+        # Imported lazily, to keep startup fast.
         from zkstore.past import missed
         from zkstore.past.asker import HistoryAsker
         from zkstore.past.files import Files
@@ -91,5 +92,5 @@ class CatchingUp:
             self._open = files, missed.PastAcls(files)
         self._open[0].tidy()
         replica = self._replica
-        asker = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
-        return missed.next_piece(*self._open, gap, asker, replica.tree.records.get)
+        access = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        return missed.next_piece(*self._open, gap, access, replica.tree.records.get)

@@ -1,7 +1,7 @@
-"""Carries out orders to forget (`model.forget_orders`) while the server serves, as soon as it learns of them.
+"""Executes `forget` requests (`model.forget_orders`) in the background, as soon as they appear in the tree.
 
-The work runs in a thread that takes turns with checkpoints. The log notes each finished order, so a server that stopped
-in the middle does it again, and one that was away does it when it is back.
+The work runs in a thread, and never at the same time as a checkpoint. The log records the last finished request. So a
+server that stopped halfway repeats the work, and a server that was down does it when it comes back.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_LOOK_EVERY_S: Final = 0.25
+_POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 5.0
 
 
 class Forgetting:
-    """Carries out the orders in one server's tree.
+    """Executes the `forget` requests in one server's tree.
 
     Attributes:
-        readers: called after each order, so that they drop what they have read of the past.
+        readers: callbacks that run after each request, so that history readers can drop their caches.
     """
 
     def __init__(
@@ -52,66 +52,66 @@ class Forgetting:
         self._replica = replica
         self._store = store
         self._checkpoints = checkpoints
-        self._is_alone = is_alone
+        self._is_standalone = is_alone
         self._last = store.log.last_order
         self._report_s = 0.0
 
     async def run(self) -> None:
-        """Look for orders, until cancelled."""
+        """Poll for requests until cancelled."""
         while True:
-            await trio.sleep(_LOOK_EVERY_S)
+            await trio.sleep(_POLL_INTERVAL_S)
             if FORGOTTEN not in self._replica.tree.children or not self._replica.role.is_serving:
                 continue
             try:
-                await self._look()
+                await self._execute_next()
             except StorageError as error:
-                logger.warning("this server could not forget history as ordered, and will try again. %s", error)
+                logger.warning("this server could not erase history as requested, and will retry. %s", error)
                 await trio.sleep(_RETRY_S)
             self._report()
 
-    async def _look(self) -> None:
-        """Carry out the oldest order that is still open. Raises StorageError."""
+    async def _execute_next(self) -> None:
+        """Execute the oldest pending request. Raises StorageError."""
         pending = forget_orders.orders(self._replica.tree, self._last.zxid)
-        # What came before the log's beginning has left nothing but unused pages: to do it once is enough for all.
+        # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
         old = [order for order in pending if order.zxid <= self._store.log.start.zxid]
         for order in old[-1:] or pending[:1]:
-            done = await self._carry_out(order)
+            done = await self._execute(order)
             if done is None:
                 return
             report = ForgetReport(
-                done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_alone
+                done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
             )
             last = LastOrder(order.zxid, order.name, forget_orders.encode_report(report))
             await trio.to_thread.run_sync(self._store.log.set_last_order, last)
             self._last, self._report_s = last, 0.0
-            for look_anew in self.readers:
-                look_anew()
-            below = " and all below it" if order.wanted.with_subtree else ""
+            for invalidate in self.readers:
+                invalidate()
+            below = " and its subtree" if order.wanted.with_subtree else ""
             logger.warning(
-                "the past of %s%s is forgotten, as %s wanted; versions: %d",
+                "erased the history of %s%s, as requested by %s; versions: %d",
                 order.wanted.path.decode(),
                 below,
                 order.who,
                 done.versions,
             )
 
-    async def _carry_out(self, order: ForgetOrder) -> Forgotten | None:
-        """None where it is too early."""
+    async def _execute(self, order: ForgetOrder) -> Forgotten | None:
+        """Execute a request. Return None if that is not possible yet."""
         if not await self._checkpoints.write():
             return None
         done = await trio.to_thread.run_sync(self._forget, order)
         if done is None:
-            server_writes.fill(self._replica)  # Only a later txn tells that the order is committed.
+            server_writes.fill(self._replica)  # Only a later txn shows that the request is committed.
         return done
 
     def _forget(self, order: ForgetOrder) -> Forgotten | None:
-        from zkstore.storage.forgetting import forget  # Few orders come, and no start waits for this.
+        from zkstore.storage.forgetting import forget  # Imported lazily: such requests are rare.
 
         with self._checkpoints.lock:
             return forget(self._store, order, may_go_on=self._checkpoints.may_go_on)
 
     def _report(self) -> None:
-        """Write the report of the last order into the tree, again and again until it is there."""
+        """Write this server's report on the last request into the tree, retrying until it appears there."""
         records, now_s = self._replica.tree.records, trio.current_time()
         path = forget_orders.path_of(self._last.name)
         report = join(path, b"%d" % self._replica.settings.server_id)

@@ -1,8 +1,8 @@
-"""The answers to clients' requests for history, made from a `HistoryStore` and from today's tree.
+"""Builds the replies to clients' history requests, from a `HistoryStore` and the live tree.
 
-The reader runs in a thread, one request at a time, and looks at the tree while the server goes on. So a znode that has
-just been closed is closed for the next row. `past.asker` decides who may see what. Nothing after `end_zxid` is shown,
-because the log of an ensemble's member may hold more than is committed.
+The reader runs in a thread, one request at a time, and consults the live tree while the server keeps changing it. So a
+tightened ACL takes effect from the next row. `past.asker` decides who may see what. Nothing after `end_zxid` is
+returned, because a member's log may contain uncommitted txns.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ ANSWER_BYTES: Final = 512 << 10
 
 
 class Question(NamedTuple):
-    """A request, who asks it, and what was committed when its turn came. `answer_bytes` is a rough limit."""
+    """A history request, its requester's access, and the committed zxid at its start. The size limit is approximate."""
 
     request: HistoryRequest
     asker: HistoryAsker
@@ -47,41 +47,41 @@ class Question(NamedTuple):
 
 
 def question_of(replica: ReplicaState, lookup: Lookup) -> Question:
-    """Decode a request whose turn has come. Raises TruncatedRecordError."""
+    """Decode a request that is ready to run. Raises TruncatedRecordError."""
     request = HistoryRequest.decode(Reader(lookup.body))
     asker = HistoryAsker(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
     return Question(request, asker, replica.tree.zxid, min(ANSWER_BYTES, replica.frame_bytes_max // 2))
 
 
 class HistoryStore(Protocol):
-    """`past.files.Files`, or a simulation of it. Each method may raise StorageError."""
+    """The interface of `past.files.Files`, which the simulator also implements. Any method may raise StorageError."""
 
     def newest(self, end_zxid: int) -> Source:
-        """A source that reaches at least to `end_zxid`."""
+        """Return a source that reaches at least to `end_zxid`."""
 
     def view(self, zxid: int) -> Any:
-        """The `TreeThen` as of `zxid`."""
+        """Return the `TreeThen` as of `zxid`."""
 
     def demand_sound(self, view: Any) -> None:
-        """Raises DamageError where what was read of a view may not be all."""
+        """Raise DamageError if the data read from `view` may be incomplete."""
 
     def crc_at(self, view: Any) -> int:
-        """The CRC of the segment that ends where the view is; 0 where none does that is known."""
+        """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
 
     def segments(self, after_zxid: int, end_zxid: int) -> Iterator[Segment]:
-        """The segments between two zxids, with none missing."""
+        """Yield the segments between two zxids, without gaps."""
 
     def close(self) -> None:
-        """Let go of what is open."""
+        """Close all open files."""
 
 
 class HistoryReader:
-    """History, as clients may see it. `today` gives the tree as it is now, at every call."""
+    """Serves history with access control. `live_tree` returns the current tree on each call."""
 
-    def __init__(self, store: HistoryStore, today: Callable[[], Tree]) -> None:
+    def __init__(self, store: HistoryStore, live_tree: Callable[[], Tree]) -> None:
         self._store = store
-        self._tree = today
-        self._clearances = Clearances(store.segments, store.demand_sound, self._today)
+        self._tree = live_tree
+        self._clearances = Clearances(store.segments, store.demand_sound, self._live_record)
         self._kinds: dict[int, Callable[[Question], Any]] = {
             Kind.FACTS: self._facts,
             Kind.RESOLVE: self._resolve,
@@ -92,140 +92,140 @@ class HistoryReader:
             Kind.EVENTS: self._events,
         }
 
-    def answer(self, question: Question) -> tuple[int, bytes]:
-        """The answer's code, 0 or an error's, and its body."""
+    def answer(self, query: Question) -> tuple[int, bytes]:
+        """Return the reply's error code (0 on success) and its body."""
         found: Any
         try:
-            kind = self._kinds.get(question.request.kind)
+            kind = self._kinds.get(query.request.kind)
             if kind is None:
                 raise StorageError("this server does not know this kind of request for history")
-            code, found = 0, self._found(kind, question)
+            code, found = 0, self._run_with_retry(kind, query)
         except RequestError as error:
             code, found = error.code, error.path or ""
         except (DamageError, OSError, MemoryError) as error:
-            # What is damaged may be a znode's, and its name is not for everybody.
-            reason = str(error) if question.asker.is_super else "`zkstore inspect` tells why, on the server's machine"
+            # The error may name a damaged znode, which not every client may see.
+            reason = str(error) if query.asker.is_super else "`zkstore inspect` tells why, on the server's machine"
             code, found = SystemFailureError.code, f"history cannot be read here: {reason}"
             self.close()
         except StorageError as error:
             code, found = BadArgumentsError.code, str(error)
         return code, msgpack.packb(found)
 
-    def _found(self, kind: Callable[[Question], Any], question: Question) -> Any:
+    def _run_with_retry(self, kind: Callable[[Question], Any], query: Question) -> Any:
         try:
-            return kind(question)
+            return kind(query)
         except (DamageError, MovedOnError):
-            self.close()  # what was open may be of a checkpoint that the server has replaced
-            return kind(question)
+            self.close()  # The open files may belong to a checkpoint that has since been replaced.
+            return kind(query)
 
     def close(self) -> None:
-        """Let go of all files; the next question opens them again."""
+        """Close all files. The next request reopens them."""
         self._store.close()
 
-    def _today(self, path: bytes) -> bytes | None:
+    def _live_record(self, path: bytes) -> bytes | None:
         return self._tree().records.get(path)
 
-    def _view(self, question: Question) -> TreeThen:
-        view: TreeThen = self._store.view(self._zxid(question))
+    def _view(self, query: Question) -> TreeThen:
+        view: TreeThen = self._store.view(self._zxid(query))
         return view
 
-    def _zxid(self, question: Question) -> int:
-        zxid, end = question.request.zxid, question.end_zxid
+    def _zxid(self, query: Question) -> int:
+        zxid, end = query.request.zxid, query.end_zxid
         return end if zxid == NEWEST else tree_at.reached(zxid, end)
 
-    # --- the kinds --------------------------------------------------------------------------------
+    # --- one handler for each kind of request -----------------------------------------------------
 
-    def _facts(self, question: Question) -> dict[str, Any]:
-        facts = self._store.newest(question.end_zxid).facts
+    def _facts(self, query: Question) -> dict[str, Any]:
+        facts = self._store.newest(query.end_zxid).facts
         return {
-            "end_zxid": question.end_zxid,
-            "first_zxid": facts.reach[-1].first_zxid if facts.reach else question.end_zxid,
+            "end_zxid": query.end_zxid,
+            "first_zxid": facts.reach[-1].first_zxid if facts.reach else query.end_zxid,
             "log_zxid": facts.start.zxid,
             "first_time_ms": facts.first_time_ms,
             "last_time_ms": facts.last_time_ms,
             "store_id": facts.store_id,
             "ensemble_id": facts.ensemble_id,
             "epochs": (0, 0) if facts.epochs is None else (facts.epochs.accepted, facts.epochs.current),
-            "sees_all": question.asker.is_super,
+            "sees_all": query.asker.is_super,
         }
 
-    def _resolve(self, question: Question) -> int:
-        end = question.end_zxid
-        return tree_at.zxid_of(question.request.text or "", end, lambda: self._store.newest(end))
+    def _resolve(self, query: Question) -> int:
+        end = query.end_zxid
+        return tree_at.zxid_of(query.request.text or "", end, lambda: self._store.newest(end))
 
-    def _get(self, question: Question) -> bytes:
-        return self._image(question, self._view(question))
+    def _get(self, query: Question) -> bytes:
+        return self._image(query, self._view(query))
 
-    def _image(self, question: Question, view: TreeThen) -> bytes:
-        path = question.request.path or ROOT
-        then = question.asker.shown(path, view.zxid, view.get(path), self._today(path))
+    def _image(self, query: Question, view: TreeThen) -> bytes:
+        path = query.request.path or ROOT
+        then = query.asker.shown(path, view.zxid, view.get(path), self._live_record(path))
         return then[: records_.image_end(then)]
 
-    def _children(self, question: Question) -> tuple[bytes, list[bytes], bool]:
-        view, path = self._view(question), question.request.path or ROOT
-        image = self._image(question, view)
+    def _children(self, query: Question) -> tuple[bytes, list[bytes], bool]:
+        view, path = self._view(query), query.request.path or ROOT
+        image = self._image(query, view)
         names: list[bytes] = []
-        # A znode's own data may be as long as a frame: some names must fit in beside it all the same.
-        size, size_max = 0, max(question.answer_bytes - len(image), question.answer_bytes // 4)
-        for name, _ in view.children(path, question.request.after):
-            if not question.asker.names_child(view.zxid, self._today(join(path, name))):
-                continue  # before the length is looked at: "more follows" must not reveal a hidden child
+        # The znode's own data may fill a whole frame, so always leave space for some names.
+        size, size_max = 0, max(query.answer_bytes - len(image), query.answer_bytes // 4)
+        for name, _ in view.children(path, query.request.after):
+            if not query.asker.names_child(view.zxid, self._live_record(join(path, name))):
+                continue  # Filter before checking the size, so that "more follows" cannot reveal a hidden child.
             if size > size_max:
                 return image, names, True
             names.append(name)
             size += len(name) + 5
         return image, names, False
 
-    def _slice(self, question: Question) -> dict[str, Any]:
-        view, asker = self._view(question), question.asker
-        if not self._clearances.has_all(asker, view, question.end_zxid):
+    def _slice(self, query: Question) -> dict[str, Any]:
+        view, asker = self._view(query), query.asker
+        if not self._clearances.has_all(asker, view, query.end_zxid):
             raise NoAuthError(ROOT)
         rows: list[tuple[bytes, bytes]] = []
         size, is_last = 0, True
-        for path, record in view.znodes(after=question.request.after):
-            if size > question.answer_bytes:
+        for path, record in view.znodes(after=query.request.after):
+            if size > query.answer_bytes:
                 is_last = False
                 break
-            if not asker.may_copy(view.zxid, record, self._today(path)):
-                raise NoAuthError(ROOT)  # closed this very moment
+            if not asker.may_copy(view.zxid, record, self._live_record(path)):
+                raise NoAuthError(ROOT)  # The ACL was tightened after the check above.
             rows.append((path, record))
             size += len(path) + len(record) + 10
         self._store.demand_sound(view)
         found: dict[str, Any] = {"zxid": view.zxid, "rows": rows, "is_last": is_last}
-        if question.request.after is None:
+        if query.request.after is None:
             sessions = view.sessions
             known = _sessions_for(asker, sessions, self._tree().sessions)
             digest = view.digest - sum(session_digest(number, each) for number, each in sessions.items())
             found |= {"digest": digest & DIGEST_MASK, "crc": self._store.crc_at(view), "sessions": known}
         return found
 
-    def _segments(self, question: Question) -> tuple[list[bytes], bool]:
-        if not question.asker.is_super:
-            raise NoAuthError(ROOT)  # sessions' passwords are in nearly every one
+    def _segments(self, query: Question) -> tuple[list[bytes], bool]:
+        if not query.asker.is_super:
+            raise NoAuthError(ROOT)  # Segments contain session passwords.
         found: list[bytes] = []
         size = 0
-        for segment in self._store.segments(question.request.zxid, question.end_zxid):
-            if size > question.answer_bytes:
+        for segment in self._store.segments(query.request.zxid, query.end_zxid):
+            if size > query.answer_bytes:
                 return found, False
             found.append(segment.data)
             size += len(segment.data)
         return found, True
 
-    def _events(self, question: Question) -> tuple[list[walk.Event], int, int]:
-        after, end, asker = question.request.zxid, question.end_zxid, question.asker
-        root = question.request.path or ROOT
+    def _events(self, query: Question) -> tuple[list[walk.Event], int, int]:
+        after, end, asker = query.request.zxid, query.end_zxid, query.asker
+        root = query.request.path or ROOT
         hearing = None
         if not asker.is_super:
-            asker.demand_open(root, self._today(root))
-            hearing = walk.Hearing(asker, root, self._today, lambda path: self._view(question).get(path))
+            asker.demand_open(root, self._live_record(root))
+            hearing = walk.Hearing(asker, root, self._live_record, lambda path: self._view(query).get(path))
         segments = self._store.segments(after, end)
-        return walk.events(segments, after, end, root, hearing, question.answer_bytes)
+        return walk.events(segments, after, end, root, hearing, query.answer_bytes)
 
 
 def _sessions_for(
-    asker: HistoryAsker, sessions: Mapping[int, SessionRecord], today: Mapping[int, SessionRecord]
+    asker: HistoryAsker, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
 ) -> dict[int, tuple[int, bytes]]:
-    """The sessions of a past tree. Only super gets their passwords, and the sessions that have ended since."""
+    """Return the sessions of a historical tree. Only super sees passwords, and sessions that have since ended."""
     if asker.is_super:
         return {number: (each.timeout_ms, each.password) for number, each in sessions.items()}
-    return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in today}
+    return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in live_tree}

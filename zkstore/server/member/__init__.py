@@ -1,5 +1,5 @@
-"""Carries out what a member asks of its disk and of the other servers, and reports the results to it.
+"""Drives the pure `StateMachine` of one member: executes its effects, and reports the results back to it.
 
-Read `host` first: a write is acknowledged there. It stands between `disk` and `companions`. Those are `neighbours`
-in a zkstore ensemble and `observed` at Apache's; `server.company` chooses. `boot` makes the member at a start.
+Read `host` first, because writes are acknowledged there. It passes effects to `disk` and to the `peers` interface,
+which `server.cluster` implements. `boot` creates the member at startup, and `checkpoints` saves its tree.
 """

@@ -1,4 +1,4 @@
-"""Opens the store at a start, and makes the member from it, alone or of an ensemble."""
+"""Startup: opens and recovers the store, and creates the member from it, standalone or in an ensemble."""
 
 from __future__ import annotations
 
@@ -40,17 +40,17 @@ from zkstore.zones import numbered
 
 logger = logging.getLogger(__name__)
 
-_HISTORY_PART: Final = 8
-"""History gets this part of a small disk. The log's file can take three times as much, and snapshots need room."""
+_HISTORY_DISK_DIVISOR: Final = 8
+"""History gets 1/8 of a small disk. The log's file can grow to three times that, and snapshots need space too."""
 
 
-_CONNECT_S: Final = 1.0
-_PAUSE_S: Final = 0.5
-_TELL_EVERY_S: Final = 60.0
+_CONNECT_TIMEOUT_S: Final = 1.0
+_QUORUM_POLL_S: Final = 0.5
+_LOG_INTERVAL_S: Final = 60.0
 
 
 def make_member(config: Config, store: Store, recovered: Recovered, replica: Replica) -> StateMachine:
-    """The member that `config` describes, with what lies in the store. Raises StorageError and InvariantError."""
+    """Create the member that `config` describes from the store's state. Raises StorageError and InvariantError."""
     log = store.log
     ensemble = config.ensemble
     if ensemble is None:
@@ -65,28 +65,30 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
         return member
     epoch = zxids.epoch_of(log.end.zxid)
     if log.ensemble_id is None and log.epochs.accepted < epoch:
-        # Imported data, or that of a server that was alone: all of it was decided by one server, its epochs, too.
+        # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
         log.set_epochs(Epochs(epoch, epoch))
-    settings, state = _situation(config, ensemble, store, recovered.tree)
+    settings, state = _peer_state(config, ensemble, store, recovered.tree)
     history, tail = CatchUpLog(log, logger.error), store.tail(recovered)
     member = StateMachine(
         settings, ensemble.membership, state, history, replica, tail, names_members=not ensemble.is_apaches
     )
     note_version(store, member)
     if not ensemble.is_apaches:
-        _tell_of_lines(own_lines.with_own_place(ensemble.membership, ensemble.server_id, member.members), member)
+        _warn_if_lines_differ(own_lines.with_own_place(ensemble.membership, ensemble.server_id, member.members), member)
     return member
 
 
 def begin_own(config: Config, ensemble: EnsembleConfig, store: Store, member: StateMachine) -> None:
-    """Turn a member that followed Apache's ensemble into a member of the ensemble that has taken its place."""
-    settings, state = _situation(config, ensemble, store, member.replica.tree)
+    """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
+    settings, state = _peer_state(config, ensemble, store, member.replica.tree)
     member.begin_own(settings, ensemble.membership, state, CatchUpLog(store.log, logger.error))
     note_version(store, member)
 
 
-def _situation(config: Config, ensemble: EnsembleConfig, store: Store, tree: Tree) -> tuple[PeerSettings, DurableState]:
-    """A peer's settings, and the state on its disk; `tree` is committed."""
+def _peer_state(
+    config: Config, ensemble: EnsembleConfig, store: Store, tree: Tree
+) -> tuple[PeerSettings, DurableState]:
+    """Return a peer's settings and its durable state. `tree` must contain only committed txns."""
     log = store.log
     wanted = None if ensemble.is_apaches else _wanted_members(ensemble, tree, log)
     settings = PeerSettings(
@@ -112,9 +114,9 @@ def _situation(config: Config, ensemble: EnsembleConfig, store: Store, tree: Tre
 
 
 def note_version(store: Store, member: StateMachine, *, is_ending: bool = False) -> None:
-    """Have the data directory say which version its ensemble has, or may have: what an older release looks at.
+    """Record the ensemble's current or pending version in the data directory, where older releases check it.
 
-    If the server `is_ending`, all that there is has to be in its checkpoint.
+    If the server `is_ending`, its checkpoint must be fully up to date.
     """
     pending = member.peer.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)
@@ -122,7 +124,7 @@ def note_version(store: Store, member: StateMachine, *, is_ending: bool = False)
 
 
 def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
-    """The members that the server lines name, if these are to count: see `zab.own_lines`."""
+    """Return the members in the server lines, or None if those lines are outdated. See `zab.own_lines`."""
     named, members_crc = ensemble.membership, ensemble.membership.members_crc
     agreed = members_in(tree) if log.ensemble_id else None
     if agreed is not None:
@@ -132,31 +134,31 @@ def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membershi
     return None if log.overruled_lines == members_crc else named
 
 
-def _tell_of_lines(named: Membership, member: StateMachine) -> None:
-    """Warn if the server lines differ from what the ensemble has agreed on, and say which of them count."""
+def _warn_if_lines_differ(named: Membership, member: StateMachine) -> None:
+    """Warn if the server lines differ from the committed membership, and say which of the two applies."""
     agreed = member.members
     if not agreed.version or agreed.has_same_members(named):
         return
     if member.peer.wanted is None:
-        text = "the server lines are older than the members that the ensemble has agreed on, and those count"
+        text = "the server lines are older than the committed membership, which takes precedence"
     else:
         text = (
-            "the server lines name other members than the ensemble has agreed on. Servers are looked for where the "
-            "lines say; who votes changes once a majority was started with the same lines"
+            "the server lines differ from the committed membership. This server dials the addresses in the "
+            "lines; the set of voters changes once a majority has been started with the same lines"
         )
-    logger.warning("%s. Agreed on at zxid %s: %s", text, zxids.text(agreed.version), " ".join(agreed.lines()))
+    logger.warning("%s. Committed at zxid %s: %s", text, zxids.text(agreed.version), " ".join(agreed.lines()))
 
 
 def open_store(
     config: Config, await_others: Callable[[EnsembleConfig, DamageError], None] | None = None
 ) -> tuple[Store, Recovered]:
-    """Own the data directory and recover the tree: with all that the log holds, if this server decides alone.
+    """Lock the data directory and recover the tree. A standalone server applies its whole log.
 
-    A member of an ensemble whose data is damaged sets it aside: the others have all of it. It has no vote then until
-    they have brought it in step. So it first looks once more, as a disk may fail to read once, and then `await_others`
-    has to return: see `await_quorum`.
+    An ensemble member with damaged data quarantines it, because the other members have a full copy. It then has no vote
+    until it has synced. Before that step it reads the data a second time, since a read error may be transient, and
+    waits for `await_others` to return (see `await_quorum`).
 
-    Raises StorageError, having let go of everything.
+    Raises StorageError, after releasing everything.
     """
     ensemble = config.ensemble
     if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
@@ -173,8 +175,8 @@ def open_store(
                 await_others(ensemble, damage)
             set_aside = quarantine.begin(directory, damage)
             logger.error(
-                "the data of this server is damaged. %s. It was set aside, nothing is deleted: %s. This server gets "
-                "everything anew from the leader, and has no vote until then",
+                "the data of this server is damaged. %s. It was set aside, nothing is deleted: %s. This server syncs "
+                "all data from the leader, and has no vote until then",
                 damage,
                 set_aside.path,
             )
@@ -188,7 +190,7 @@ def open_store(
 
 
 def _open_twice(config: Config) -> tuple[Store, Recovered]:
-    """Raises DamageError only if it is there each time."""
+    """Open and recover the store. Raise DamageError only if both attempts find damage."""
     try:
         return _open_and_recover(config)
     except MisplacedError:
@@ -214,38 +216,37 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
 
 
 def _history_budget(config: Config) -> int:
-    """A gibibyte by default, and less on a small disk: history must not take the space that the next writes need."""
+    """Return the history budget: 1 GiB by default, but less on a small disk, to leave space for new writes."""
     if config.history_bytes_max is not None:
         return config.history_bytes_max
     path = (config.data_log_dir or config.data_dir).absolute()
     nearest = next(place for place in (path, *path.parents) if place.exists())
-    return min(HISTORY_BYTES_MAX, shutil.disk_usage(nearest).total // _HISTORY_PART)
+    return min(HISTORY_BYTES_MAX, shutil.disk_usage(nearest).total // _HISTORY_DISK_DIVISOR)
 
 
 def _recover(config: Config, store: Store) -> Recovered:
     recovered = store.recover(committed_only=config.ensemble is not None)
     if config.ensemble is not None:
-        store.tail(recovered)  # What lies there may yet be agreed on, so it has to be sound, too.
+        store.tail(recovered)  # The uncommitted tail may still be committed, so verify it too.
     if config.ensemble is None and store.log.ensemble_id is not None:
         logger.warning(
-            "this data directory belongs to an ensemble, and is served alone now: what is written here the other "
-            "servers of that ensemble will not have"
+            "this data directory belongs to an ensemble, but this server runs standalone: the other "
+            "servers of that ensemble will not get what is written here"
         )
     return recovered
 
 
 def last_crc(store: Store, recovered: Recovered) -> int:
-    """The CRC of the segment that the recovered tree ends with; what the log holds after it may never be committed."""
+    """Return the CRC of the recovered tree's last segment. Later segments in the log may never be committed."""
     crc = store.log.crc_at(recovered.tree.zxid)
     assert crc is not None, "a recovered tree ends with a segment, or where the log starts"
     return crc
 
 
 def open_peer_port(ensemble: EnsembleConfig, me: Member, old: Sequence[Listener] = ()) -> list[Listener]:
-    """Listen for other servers, where `me` says, in place of `old` listeners; those that are not among the new ones are
-    to be closed then.
+    """Listen for other servers at the addresses in `me`, replacing the `old` listeners.
 
-    Raises ConfigError, and then listens at the old ones only.
+    The caller closes the old listeners that are not in the result. On ConfigError, only the old ones are listening.
     """
     here = {listener.address: listener for listener in old}
     listeners: list[Listener] = []
@@ -267,44 +268,44 @@ def open_peer_port(ensemble: EnsembleConfig, me: Member, old: Sequence[Listener]
                 f"cannot listen for other servers on {ClientAddress(host, port)}: {error.strerror or error}."
                 f"{' Is another server running there?' if error.errno == errno.EADDRINUSE else ''}"
                 f" Correct the line server.{ensemble.server_id}, or give quorumListenOnAllIPs=true if its host is an"
-                " address of another machine's in front of this one"
+                " address of a proxy or NAT in front of this machine"
             ) from error
     return listeners
 
 
 def await_quorum(ensemble: EnsembleConfig, damage: DamageError) -> None:
-    """Return once enough other servers are up to go on without this one, whose data is about to be set aside.
+    """Block until the other servers that are up form a quorum without this one, before its data is quarantined.
 
-    If a majority finds damage at once, the cause is far more often a wrong setting, a broken installation or a shared
-    disk than a loss, and no server would be left to bring them in step. A server opens its peer port after it has
-    recovered, so one that listens there has its data.
+    If a majority finds damage at the same time, the cause is far more often a wrong setting, a broken installation or a
+    shared disk than real data loss. If they all quarantined their data, no server would be left to sync from. A server
+    opens its peer port only after recovery, so one that listens there has intact data.
     """
     if ensemble.is_apaches:
-        return  # This server is none that they would miss, and only their leader listens.
-    next_told_s = time.monotonic()
+        return  # An Apache ensemble does not depend on this server, and only its leader listens.
+    next_log_s = time.monotonic()
     while not ensemble.membership.has_quorum(up := _listening(ensemble)):
-        if time.monotonic() >= next_told_s:
-            next_told_s += _TELL_EVERY_S
+        if time.monotonic() >= next_log_s:
+            next_log_s += _LOG_INTERVAL_S
             logger.error(
-                "the data here seems damaged, and stays where it is until the other servers can do without: %d of %d"
+                "this server's data seems damaged, and stays in place until the other servers form a quorum: %d of %d"
                 " are up. If the others report damage too, look for a common cause. %s",
                 len(up),
                 len(ensemble.membership.voters),
                 damage,
             )
-        time.sleep(_PAUSE_S)
+        time.sleep(_QUORUM_POLL_S)
 
 
 def _listening(ensemble: EnsembleConfig) -> set[int]:
-    """The other voters at whose ports for servers somebody listens."""
+    """Return the other voters whose peer ports accept connections."""
     return {member.server_id for member in ensemble.others if member.is_voter and any(map(_is_open, member.addresses))}
 
 
 def _is_open(address: PeerAddress) -> bool:
-    if address.host in WILDCARDS:  # That would be this machine.
+    if address.host in WILDCARDS:  # A wildcard address would reach this machine.
         return False
     try:
-        socket.create_connection((numbered(address.host), address.peer_port), _CONNECT_S).close()
+        socket.create_connection((numbered(address.host), address.peer_port), _CONNECT_TIMEOUT_S).close()
     except OSError:
         return False
     return True

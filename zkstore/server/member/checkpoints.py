@@ -1,8 +1,8 @@
-"""Checkpoints while the server serves: when one is due, and how it gets to disk without anybody waiting for it.
+"""Schedules checkpoints, and writes them in the background without blocking clients.
 
-The tree's changed znodes are captured exactly as of one zxid, in slices taken between two turns of the loop, and
-written in another thread. Now and then a snapshot is copied from the checkpoint, and history is purged to its budget:
-not after each one, because under full load checkpoints follow each other within seconds.
+A checkpoint captures the changed znodes exactly as of one zxid. The event loop takes them in slices between its other
+work, and a thread writes them. From time to time the checkpoint is copied to a snapshot, and history is purged down to
+its budget. That does not happen after every checkpoint, because under full load they are only seconds apart.
 """
 
 from __future__ import annotations
@@ -27,32 +27,36 @@ from zkstore.summary import Summary
 
 logger = logging.getLogger(__name__)
 
-_SLICE: Final = 250  # znodes captured in one turn: well under a millisecond
-_SLICE_MAX: Final = 4_000  # some milliseconds, for which clients wait
-_SLICE_BYTES: Final = 4 << 20  # under a limit of memory: a slice keeps its records alive, even overwritten ones
-_PACE: Final = 2
-"""So many znodes to each txn, or to each znode changed, since the last slice. Under full load a turn of the loop has
-thousands, and a checkpoint that does not keep up leaves more and more to the next one, or to a start."""
-_ZNODES_PER_TXN: Final = 2  # changed by a create or a delete, the parent's record being one of them
-_SNAPSHOT_PARTS: Final = 8  # of the history budget: what the log may grow by until the next snapshot
-_LOG_GROWTH_BYTES: Final = 8 << 20  # at least, before its size alone asks for a checkpoint
-_MANY_ZNODES: Final = 10_000  # Their checkpoint takes some megabytes.
-_LOOK_EVERY_S: Final = 0.25
+_SLICE: Final = 250  # Znodes captured per loop iteration. This takes well under a millisecond.
+_SLICE_MAX: Final = 4_000  # The largest slice, which blocks clients for a few milliseconds.
+# The largest slice under a memory limit. A slice keeps its records alive, even overwritten ones.
+_SLICE_BYTES: Final = 4 << 20
+_SLICE_PER_CHANGE: Final = 2
+"""Capture this many znodes for each txn, or changed znode, since the last slice.
+
+Under full load one loop iteration handles thousands of txns. A checkpoint that does not keep up leaves more and more
+work to the next one, or to recovery.
+"""
+_ZNODES_PER_TXN: Final = 2  # A create or a delete changes the znode and its parent.
+_SNAPSHOT_DIVISOR: Final = 8  # A snapshot is due when the log has grown by 1/8 of the history budget.
+_LOG_GROWTH_BYTES: Final = 8 << 20  # The least log growth that triggers a checkpoint by size alone.
+_MANY_ZNODES: Final = 10_000  # A checkpoint of this many znodes allocates a few megabytes.
+_POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 10.0
 _PURGE_STEPS: Final = 4
-_NONE_WRITTEN: Final = "no checkpoint is written; the log keeps everything meanwhile"
-_LOG_LOOK_S: Final = 0.005
-_LOG_PATIENCE_S: Final = 10.0
-_LAST_S: Final = 1.0
-"""For what is written when the server ends. A start replays in that time about as much as this would spare it."""
+_NONE_WRITTEN: Final = "skipped a checkpoint; the log still has every txn"
+_LOG_POLL_S: Final = 0.005
+_LOG_TIMEOUT_S: Final = 10.0
+_SHUTDOWN_DEADLINE_S: Final = 1.0
+"""The time allowed for the final checkpoint at shutdown. The next start can replay about as much in the same time."""
 
 
 class Checkpoints:
-    """Keeps one store's checkpoint close behind one tree.
+    """Keeps a store's checkpoint close behind its in-memory tree.
 
     Attributes:
         duration_ms: how long checkpoints took.
-        lock: held while the checkpoint is written or copied. Code that replaces it holds the lock, too.
+        lock: held while the checkpoint is written, copied or replaced.
     """
 
     def __init__(
@@ -65,74 +69,76 @@ class Checkpoints:
     ) -> None:
         self.duration_ms = Summary()
         self.lock = threading.Lock()
-        self._is_held = self._is_ending = False
+        self._is_paused = self._is_stopping = False
         self._tree = tree
         self._store = store
         self._checkpoint_txns = checkpoint_txns
         mark = store.checkpoint.mark()
         self._snapshot_every_s = snapshot_every_s
-        self._log_growth_max = store.history_bytes_max // _SNAPSHOT_PARTS
-        self._log_bytes_done = 0
+        self._log_growth_max = store.history_bytes_max // _SNAPSHOT_DIVISOR
+        self._log_bytes_at_checkpoint = 0
         self._snapshot_s: float | None = None
-        self._log_bytes_then = 0
-        self._done_zxid = 0 if mark is None else mark.zxid  # What was replayed counts: else crashes would add it up.
+        self._log_bytes_at_snapshot = 0
+        # Replayed txns count towards the next checkpoint; otherwise repeated crashes would make the replay ever longer.
+        self._done_zxid = 0 if mark is None else mark.zxid
 
     async def run(self) -> None:
         """Write a checkpoint whenever one is due, until cancelled."""
         while True:
-            await trio.sleep(_LOOK_EVERY_S)
+            await trio.sleep(_POLL_INTERVAL_S)
             if self._is_due() and not await self.write():
                 await trio.sleep(_RETRY_S)
 
     def _is_due(self) -> bool:
-        """Whether so much was written that a checkpoint is worth its while: the log before it can never be dropped.
+        """Return whether enough was written to justify a checkpoint. The log can only be purged up to a checkpoint.
 
-        One txn may change thousands of znodes, and thousands of txns the same one: a start replays both.
+        Both txns and changed znodes count: one txn may change thousands of znodes, and thousands of txns may change the
+        same znode. Recovery has to replay either.
         """
         txns = self._tree.zxid - self._done_zxid
         if max(txns, self._tree.dirty_count // _ZNODES_PER_TXN) >= self._checkpoint_txns:
             return True
         growth_max = max(self._log_growth_max, _LOG_GROWTH_BYTES)
         batch_bytes_max = self._store.checkpoint.batch_bytes_max
-        if batch_bytes_max is not None:  # One that comes in time fits into one batch, and needs no copy of the file.
+        if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
-        return txns > 0 and self._store.log.used_bytes() - self._log_bytes_done > growth_max
+        return txns > 0 and self._store.log.used_bytes() - self._log_bytes_at_checkpoint > growth_max
 
     def hold(self) -> None:
-        """Begin no checkpoint until `go_on`: another tree is about to take the place of this one, or another log."""
-        self._is_held = True
+        """Start no checkpoint until `resume`, because the tree or the log is about to be replaced."""
+        self._is_paused = True
         self._store.snapshots.haste.set()
 
     def may_go_on(self) -> bool:
-        """Whether a long job may keep `lock`, because nothing urgent is about to need it."""
-        return not (self._is_held or self._is_ending)
+        """Return whether a long job may keep `lock`, because nothing urgent needs it."""
+        return not (self._is_paused or self._is_stopping)
 
     def go_on(self, tree: Tree) -> None:
-        """Keep the checkpoint of this tree from now on."""
-        self._is_held = False
-        self._spare_the_disk()
+        """Resume checkpointing, from now on of `tree`."""
+        self._is_paused = False
+        self._throttle_copies()
         if tree is not self._tree:
             self._tree = tree
             self._done_zxid = tree.zxid
 
     async def write(self, *, with_snapshot: bool = False) -> bool:
-        """Bring the checkpoint up to the tree as it is now; `with_snapshot`, copy it, too, whether that is due or not,
-        and at full speed, because a caller waits for it.
+        """Bring the checkpoint up to the current tree.
 
-        False if the disk was full, the server ends, or another tree is about to take this one's place.
+        `with_snapshot` also copies it to a snapshot, even if none is due, and at full speed because a caller is
+        waiting. Returns False if the disk is full, the server is stopping, or the tree is about to be replaced.
         """
         if with_snapshot:
-            self._store.snapshots.haste.set()  # for a copy that is under way, too
+            self._store.snapshots.haste.set()  # This also speeds up a copy that is already running.
         await trio.to_thread.run_sync(self.lock.acquire)
         try:
-            return not self._is_held and await self._write(with_snapshot)
+            return not self._is_paused and await self._write(with_snapshot)
         finally:
             self.lock.release()
             if with_snapshot:
-                self._spare_the_disk()
+                self._throttle_copies()
 
     async def spare_readers(self) -> None:
-        """Under a limit of memory, write a checkpoint now: a reader holds all that has changed since the last one."""
+        """Write a checkpoint now if memory is limited. A reader of the files holds all later changes in memory."""
         if self._store.checkpoint.batch_bytes_max is not None and self._tree.zxid > self._done_zxid:
             await self.write()
 
@@ -141,8 +147,7 @@ class Checkpoints:
         self._store.expect(tree)
 
     async def copy_past(self) -> Path:
-        """Copy all that can be seen of the past, which is committed, into a data directory of its own, before the
-        leader's tree replaces it.
+        """Copy all committed history to a separate data directory, before the leader's snapshot replaces it.
 
         Raises StorageError.
         """
@@ -157,24 +162,24 @@ class Checkpoints:
             return await in_thread(former_history.copy, self._store.directory, self._store.history_bytes_max)
         finally:
             self.lock.release()
-            self._spare_the_disk()
+            self._throttle_copies()
 
     def hurry(self) -> None:
-        """The server ends, and waits for what is under way, but not for long."""
-        self._is_ending = True
+        """Finish running work at full speed and within a short deadline, because the server is stopping."""
+        self._is_stopping = True
         haste = self._store.snapshots.haste
-        haste.until_s = time.perf_counter() + _LAST_S
+        haste.until_s = time.perf_counter() + _SHUTDOWN_DEADLINE_S
         haste.set()
 
     async def write_last(self) -> None:
-        """Spare the next start the replay, where that is soon done."""
+        """Write a last checkpoint if that is quick, to save the next start the replay."""
         self.hurry()
         if self._tree.dirty_count and self._tree.zxid:
             await self.write()
 
-    def _spare_the_disk(self) -> None:
-        """The caller has what it waited for. Copy slowly again, unless a new tree or the stop is waiting."""
-        if not (self._is_held or self._is_ending):
+    def _throttle_copies(self) -> None:
+        """Throttle snapshot copies again, unless a new tree or the shutdown is still waiting."""
+        if not (self._is_paused or self._is_stopping):
             self._store.snapshots.haste.clear()
 
     async def _write(self, with_snapshot: bool) -> bool:
@@ -182,9 +187,9 @@ class Checkpoints:
         try:
             await trio.to_thread.run_sync(self._store.keep_base)
         except (DiskFullError, GivenUpError) as error:
-            _tell(_NONE_WRITTEN, error)
+            _log_failure(_NONE_WRITTEN, error)
             return False
-        if self._is_held:  # since this one was begun
+        if self._is_paused:  # Paused while the thread was running.
             return False
         failpoints.hit("checkpoints.captured")
         capture = self._tree.begin_capture()
@@ -199,8 +204,8 @@ class Checkpoints:
                     raise GivenUpError("The server is stopping, and the next start replays the log")
                 await in_thread(self._store.put_checkpoint, znodes)
                 written = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)
-                slice_ = min(max(_SLICE, _PACE * written), _SLICE_MAX)
-                if is_limited:  # Else all is one batch, which keeps its records to the end.
+                slice_ = min(max(_SLICE, _SLICE_PER_CHANGE * written), _SLICE_MAX)
+                if is_limited:  # Without a limit there is only one batch, which keeps its records until the end.
                     capture.release(znodes)
                     size = sum([len(path) + len(record or b"") for path, record in znodes])
                     slice_ = min(slice_, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
@@ -208,7 +213,7 @@ class Checkpoints:
             await self._await_log(capture.zxid)
             await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
         except (DiskFullError, GivenUpError) as error:
-            _tell(_NONE_WRITTEN, error)
+            _log_failure(_NONE_WRITTEN, error)
             self._store.abandon_checkpoint()
             self._tree.abandon_capture()
             return False
@@ -224,50 +229,52 @@ class Checkpoints:
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
         if with_snapshot or self._is_snapshot_due():
             self._snapshot_s = trio.current_time()
-            await self._keep_history()
-            self._log_bytes_then = (
+            await self._snapshot_and_purge()
+            self._log_bytes_at_snapshot = (
                 self._store.log.used_bytes()
-            )  # Without what was purged, or the log would grow by that.
-        self._log_bytes_done = self._store.log.used_bytes()
-        # Under load the next checkpoint will use that memory again.
-        if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_ending:
+            )  # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
+        self._log_bytes_at_checkpoint = self._store.log.used_bytes()
+        # Release memory only when idle. Under load, the next checkpoint reuses it.
+        if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_stopping:
             await in_thread(memory.give_back)
         return True
 
     async def _await_log(self, zxid: int) -> None:
-        """An observer's log is a little behind its tree (`disk.OwedSegments`), and what is kept of a tree must not be
-        ahead of the log. Raises DiskFullError where that takes too long."""
-        with trio.move_on_after(_LOG_PATIENCE_S):
+        """Wait until the log reaches `zxid`. Raises DiskFullError if that takes too long.
+
+        A checkpoint must not be ahead of the log, and an observer's log lags a little (see `disk.DeferredSegments`).
+        """
+        with trio.move_on_after(_LOG_TIMEOUT_S):
             while self._store.log.end.zxid < zxid:
-                await trio.sleep(_LOG_LOOK_S)
+                await trio.sleep(_LOG_POLL_S)
             return
         raise DiskFullError(f"the log has not reached {zxid:#x} yet")
 
     def _is_snapshot_due(self) -> bool:
-        """Whether some time has passed since the last one, or the log has grown by a good part of the budget."""
+        """Return whether the snapshot interval has passed, or the log has grown by a good part of the budget."""
         if self._snapshot_s is None or trio.current_time() - self._snapshot_s >= self._snapshot_every_s:
             return True
-        return self._store.log.used_bytes() - self._log_bytes_then > self._log_growth_max
+        return self._store.log.used_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
 
-    async def _keep_history(self) -> None:
-        """A snapshot of the checkpoint, then as much purging as the budget asks for: most of all on a full disk."""
+    async def _snapshot_and_purge(self) -> None:
+        """Copy the checkpoint to a snapshot, then purge history down to its budget, even if the disk is full."""
         try:
             failpoints.hit("checkpoints.before_snapshot")
             try:
                 await trio.to_thread.run_sync(self._store.take_snapshot)
             except DiskFullError as error:
-                _tell("no snapshot is copied", error)
+                _log_failure("skipped a snapshot", error)
             failpoints.hit("checkpoints.before_purge")
             while await trio.to_thread.run_sync(self._store.purge, _PURGE_STEPS):
                 pass
         except GivenUpError as error:
-            _tell("no snapshot is copied", error)
+            _log_failure("skipped a snapshot", error)
         except DiskFullError as error:
-            _tell("history is not purged", error)
+            _log_failure("could not purge history", error)
         except DamageError as error:
-            logger.error("history is not purged: %s", error)
+            logger.error("could not purge history: %s", error)
 
 
-def _tell(what: str, error: StorageError) -> None:
-    """Log a full disk, which needs the operator; an ending server does not."""
+def _log_failure(what: str, error: StorageError) -> None:
+    """Log a full disk as an error, because it needs the operator. Giving up at shutdown is only informational."""
     logger.log(logging.INFO if isinstance(error, GivenUpError) else logging.ERROR, "%s. %s", what, error)

@@ -1,4 +1,4 @@
-"""What a member needs of the other servers, whichever they are; `server.company` chooses them."""
+"""The interface through which a member reaches the other servers. `server.cluster` chooses its implementation."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from zkstore.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
 from zkstore.zab.effects import Lead, Look
 
 MODES: Final = {LOOKING: "looking", LEADING: "leader", FOLLOWING: "follower", OBSERVING: "observer"}
-"""ZooKeeper's names of the roles."""
+"""ZooKeeper's names for the roles."""
 
-_KEPT: Final = 100
-_COMPLAIN_EVERY_S: Final = 30.0
+_REMEMBERED_MESSAGES_MAX: Final = 100
+_WARN_INTERVAL_S: Final = 30.0
 
 
 class Companions(Protocol):
-    """Three classes keep this protocol: `NoNeighbours`, `neighbours.Neighbours` and `observed.Observed`."""
+    """A member's peers. `NoPeers`, `EnsemblePeers` and `ApachePeers` implement this protocol."""
 
     @property
     def sources(self) -> Mapping[int, Callable[[], None]]:
-        """File descriptors, and what the server's loop calls when one is readable."""
+        """File descriptors, each with the callback that the server's loop runs when it is readable."""
 
     @property
     def handlers(self) -> Mapping[type[Any], Callable[[Any], None]]:
-        """What carries out each of the member's effects that concern other servers."""
+        """A handler for each of the member's effects that concern other servers."""
 
     @property
     def serving(self) -> trio.Event:
@@ -38,34 +38,34 @@ class Companions(Protocol):
 
     @property
     def mode(self) -> str:
-        """This server's role by ZooKeeper's names; "looking" while it serves no clients."""
+        """This server's role under ZooKeeper's name for it, or "looking" while it serves no clients."""
 
     @property
     def role_metrics(self) -> RoleMetrics | None:
-        """The figures of its roles; a server alone has none."""
+        """The election and role metrics, or None on a standalone server."""
 
     @property
     def has_all(self) -> bool:
-        """Whether all that the member learns is committed already, so that it need not wait for its disk."""
+        """Whether every txn that the member receives is already committed, so that it need not wait for its disk."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Stay connected with them until cancelled."""
+        """Stay connected to the peers until cancelled."""
 
-    def send(self, asked_of_disk: Sequence[Task]) -> None:
-        """Send all that waits for them. The host calls this before it gives `asked_of_disk` to its own disk."""
+    def send(self, disk_tasks: Sequence[Task]) -> None:
+        """Send all queued messages. The host calls this before it submits `disk_tasks` to its own disk."""
 
     def tick(self) -> None:
-        """Do what is due; the member knows the time already."""
+        """Run periodic work. The member's clocks are already up to date."""
 
     async def resign(self) -> None:
-        """Before a stop: hand the lead to another server if there is one, and say goodbye. Takes 3 s at most."""
+        """Before shutdown, hand over the leadership if possible, and close the links. Takes at most 3 s."""
 
     def close(self) -> None:
         """Close the sockets that outlive `run`."""
 
 
 class NoNeighbours:
-    """The `Companions` of a server alone: there is nobody to talk to."""
+    """The `Peers` of a standalone server, which has none."""
 
     sources: Final[Mapping[int, Callable[[], None]]] = {}
     role_metrics: Final = None
@@ -82,7 +82,7 @@ class NoNeighbours:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         task_status.started()
 
-    def send(self, asked_of_disk: Sequence[Task]) -> None:
+    def send(self, disk_tasks: Sequence[Task]) -> None:
         pass
 
     def tick(self) -> None:
@@ -96,30 +96,30 @@ class NoNeighbours:
 
 
 class Attempts:
-    """Logs a server's attempts to find a leader, which may go on for long, without repeating itself.
+    """Logs a server's repeated attempts to find a leader, suppressing duplicates.
 
-    A leader that turns this server away does so at each attempt, and the reason must not drown in repeated lines.
+    A leader that rejects this server does so on every attempt, and the reason must not get lost among repeated lines.
     """
 
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
-        self._told: deque[str] = deque(maxlen=_KEPT)
-        self._complaints: dict[str, float] = {}
+        self._logged: deque[str] = deque(maxlen=_REMEMBERED_MESSAGES_MAX)
+        self._next_warning_s: dict[str, float] = {}
 
     def tell(self, text: str) -> None:
-        """Log what happened in an attempt, or ended it, unless that was logged already."""
-        if text not in self._told:
-            self._told.append(text)
+        """Log an event of an attempt, unless it was already logged."""
+        if text not in self._logged:
+            self._logged.append(text)
             self._logger.info("%s", text)
 
     def complain(self, text: str) -> None:
-        """Warn of something that needs the operator, and again every 30 s while it lasts."""
+        """Log a warning that needs the operator, at most once every 30 s."""
         now_s = trio.current_time()
-        if now_s >= self._complaints.get(text, now_s):
-            self._complaints = {each: due_s for each, due_s in self._complaints.items() if due_s > now_s}
-            self._complaints[text] = now_s + _COMPLAIN_EVERY_S
+        if now_s >= self._next_warning_s.get(text, now_s):
+            self._next_warning_s = {each: due_s for each, due_s in self._next_warning_s.items() if due_s > now_s}
+            self._next_warning_s[text] = now_s + _WARN_INTERVAL_S
             self._logger.warning("%s", text)
 
     def succeeded(self) -> None:
-        """This server serves: what goes wrong from now on is news."""
-        self._told.clear()
+        """Stop suppressing earlier messages, because the server is serving again."""
+        self._logged.clear()

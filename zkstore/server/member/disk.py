@@ -1,20 +1,21 @@
-"""The disk of a member: it carries out the member's tasks in order, and reports each in order.
+"""A member's log writer. It executes the member's disk tasks in order, and reports them in order.
 
-A task goes in by `submit` and takes one of four ways, the first that fits:
+`submit` sends a task down the first of these paths that applies:
 
-    way        when                                    written by            reported
-    owed       a quorum has the segments, and the      the thread, some ms   by `submit`, before they are on disk
-               thread has no earlier task to report    later, many at once
-    held back  the same, but it has an earlier task    as above              by `take`, after that earlier task
-    at once    segments, while nothing is under way    the server's loop     by `submit`, when they are on disk
-               and the disk is quick (`Pace`)
-    queued     everything else                         the thread            by `take`, when it is on disk
+    path       when                                    written by            reported
+    deferred   a quorum has the segments, and the      the thread, batched,  by `submit`, before they are on disk
+               thread has no earlier task to report    a few ms later
+    held back  the same, but there is an earlier task  as above              by `take_reports`, after that task
+    inline     segments, if nothing is in flight and   the event loop        by `submit`, once they are on disk
+               the disk is fast (`SyncLatency`)
+    queued     everything else                         the thread            by `take_reports`, once it is on disk
 
-`Disk.descriptor` is readable when `take` has something. Segments that queue up share one commit. If owed or held back
-segments find the disk full, the thread tries again until they fit (`OwedSegments`); only a fatal error is reported.
+`Disk.descriptor` is readable when there are reports to take. Segments that queue up share one commit. If deferred or
+held back segments find the disk full, the thread retries until they fit (`DeferredSegments`), and reports only a fatal
+error.
 
-After a task has failed, nothing that was submitted before `forget` is carried out or reported: it may make no sense
-without that task.
+After a task fails, every task submitted before `clear_failure` is dropped without a report, because it may depend on
+the failed one.
 """
 
 from __future__ import annotations
@@ -36,38 +37,38 @@ from zkstore.zab.effects import Append
 
 logger = logging.getLogger(__name__)
 
-_OWED_BYTES_MAX: Final = 16 << 20
+_DEFERRED_BYTES_MAX: Final = 16 << 20
 _GATHER_S: Final = 0.005
-_TRY_AGAIN_S: Final = 2.0
+_RETRY_S: Final = 2.0
 _ONLY_APPENDS: Final = frozenset({Append})
 
 
 _WRITER_FAILED: Final = "the log's writer failed unexpectedly; see the traceback above"
 
-_QUICK_MS: Final = 1.0
-_WEIGHT: Final = 0.1  # of the newest commit in the moving average
-_SPIKE_MS: Final = 4.0  # what a slow commit counts for at most: a quick disk has one in a hundred of these
-_STANDSTILL_MS: Final = 20.0  # one commit this slow is enough
-_ON_TRIAL_MS: Final = 0.8  # at first in the loop: one commit of 3 ms is enough to go back to the thread
+_FAST_MS: Final = 1.0
+_WEIGHT: Final = 0.1  # The weight of the newest commit in the moving average.
+_SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk has occasional spikes.
+_STANDSTILL_MS: Final = 20.0  # A single inline commit this slow moves commits back to the thread.
+_ON_TRIAL_MS: Final = 0.8  # The initial average of an inline trial. One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
-_STALL_MS: Final = 5.0  # in the thread, where waiting for the interpreter counts, a commit this slow was the disk's
+_STALL_MS: Final = 5.0  # In the thread, timings include waiting for the GIL. Only a commit this slow counts as a stall.
 
 
-class _Asked(NamedTuple):
-    """A task in the thread's queue. If it `is_owed`, it is reported without the thread."""
+class _QueuedTask(NamedTuple):
+    """A task in the thread's queue. If it `is_deferred`, the event loop reports it, not the thread."""
 
     generation: int
     task: Task
-    is_owed: bool = False
+    is_deferred: bool = False
 
 
 class Disk:
-    """The writer of one store. For `tree_lock` see `disk_tasks.Writer`.
+    """The log writer of one store. For `tree_lock`, see `disk_tasks.Writer`.
 
     Attributes:
         descriptor: readable when the thread has something to report.
-        sync_ms: what commits of segments have taken.
-        owed: segments that are reported before they are on disk.
+        sync_ms: the durations of segment commits.
+        deferred: segments that were reported before they are on disk.
     """
 
     def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
@@ -76,44 +77,47 @@ class Disk:
         self.sync_ms = Summary()
         self._writer = Writer(store, tree_lock)
         self.owed = OwedSegments(self._writer.carry_out)
-        self._pace = Pace()
-        self._queue: SimpleQueue[_Asked | None] = SimpleQueue()
+        self._latency = Pace()
+        self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
         self._commits: deque[list[TaskReport]] = deque()
-        self._late_commits: deque[list[TaskReport]] = deque()
-        self._held_back: dict[int, list[TaskReport]] = {}  # until so many of those submitted to the thread are reported
+        self._deferred_commits: deque[list[TaskReport]] = deque()
+        # Reports to release once this many of the tasks submitted to the thread have been reported.
+        self._held_back: dict[int, list[TaskReport]] = {}
         self._generation = 0
         self._failed_generation = -1
         self._submitted = self._pending = 0
         self._thread = threading.Thread(target=self._run, name="log writer", daemon=True)
         self._thread.start()
 
-    # --- for the loop -----------------------------------------------------------------------------
+    # --- called by the event loop -----------------------------------------------------------------
 
     @property
     def is_busy(self) -> bool:
-        """Whether the thread has something to do that it can do now."""
+        """Whether the thread has work that it can make progress on."""
         return self._pending > 0 or (bool(self.owed) and not self.owed.is_stuck)
 
     def submit(self, tasks: Sequence[Task], *, are_safe: bool = False) -> list[TaskReport]:
-        """Queue tasks after all earlier ones. Returns their reports if they are done already, or if they are segments
-        that `are_safe` because a quorum has them.
+        """Queue tasks after all earlier ones.
+
+        Returns their reports if they are already done, or if they are segments that `are_safe` because a quorum has
+        them.
         """
         if _ONLY_APPENDS.issuperset(map(type, tasks)):
             if are_safe and self.owed.has_room:
-                return self._owe(cast("Sequence[Append]", tasks))
-            if self._pace.is_quick and not self._pending and not self.owed:
-                return self._count(self._carry_out(tasks, self._generation))
+                return self._defer(cast("Sequence[Append]", tasks))
+            if self._latency.is_quick and not self._pending and not self.owed:
+                return self._record_latency(self._execute(tasks, self._generation))
         self._submitted += len(tasks)
         self._pending += len(tasks)
         for task in tasks:
-            self._queue.put(_Asked(self._generation, task))
+            self._queue.put(_QueuedTask(self._generation, task))
         return []
 
-    def _owe(self, tasks: Sequence[Append]) -> list[TaskReport]:
+    def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
         """Report segments before they are written, or hold the reports back until all earlier tasks are reported."""
         self.owed.add(tasks)
         for task in tasks:
-            self._queue.put(_Asked(self._generation, task, is_owed=True))
+            self._queue.put(_QueuedTask(self._generation, task, is_deferred=True))
         reports = [TaskReport(task) for task in tasks]
         if not self._pending:
             return reports
@@ -121,39 +125,39 @@ class Disk:
         return []
 
     def take(self) -> list[TaskReport]:
-        """What the thread has done since the last time; a failure is the last of its generation."""
+        """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
         self._wakeup.clear()
         taken: list[TaskReport] = []
         while self._commits:
-            for report in self._count(self._commits.popleft()):
+            for report in self._record_latency(self._commits.popleft()):
                 taken.append(report)
                 self._pending -= 1
                 if report.error is None:
                     taken += self._held_back.pop(self._submitted - self._pending, ())
-        while self._late_commits:
-            taken += [report for report in self._count(self._late_commits.popleft()) if report.is_fatal]
+        while self._deferred_commits:
+            taken += [report for report in self._record_latency(self._deferred_commits.popleft()) if report.is_fatal]
         return taken
 
-    def _count(self, reports: list[TaskReport]) -> list[TaskReport]:
-        """Add one commit's duration to the figures, and pass its reports on."""
+    def _record_latency(self, reports: list[TaskReport]) -> list[TaskReport]:
+        """Record one commit's duration, and return its reports."""
         first = reports[0]
         if first.error is None and type(first.task) is Append:
             self.sync_ms.add(first.took_ms)
-            self._pace.took(first.took_ms)
+            self._latency.took(first.took_ms)
         return reports
 
     def before_load(self, make_room: Callable[[], None] | None) -> None:
-        """See `Writer.make_room`."""
+        """Set `Writer.free_tree`, which runs before the next incoming snapshot is loaded."""
         self._writer.make_room = make_room
 
     def forget(self) -> None:
-        """A failure was taken: what is submitted from now on is carried out again."""
+        """Acknowledge a failure, so that tasks submitted from now on are executed again."""
         self._generation += 1
         self._pending = 0
         self._held_back = {}
 
     def close(self) -> None:
-        """Carry out what was submitted, and end."""
+        """Finish the submitted tasks, and stop the thread."""
         self.owed.close()
         if self._thread.is_alive():
             self._queue.put(None)
@@ -161,42 +165,42 @@ class Disk:
         self._writer.close()
         self._wakeup.close()
 
-    # --- the thread -------------------------------------------------------------------------------
+    # --- the writer thread ------------------------------------------------------------------------
 
     def _run(self) -> None:
-        """Should it ever end by a bug, the server must not go on without it."""
-        waiting: list[_Asked | None] = []
+        """Execute queued tasks. If a bug ends this thread, it first reports a fatal error to stop the server."""
+        waiting: list[_QueuedTask | None] = []
         while True:
             next_ = waiting.pop() if waiting else self._queue.get()
             if next_ is None:
                 return
-            generation, task, is_owed = next_
+            generation, task, is_deferred = next_
             tasks = [task]
-            if is_owed:
+            if is_deferred:
                 self.owed.gather()
             if isinstance(task, Append):
                 waiting = self._more_appends(tasks, next_)
-            if is_owed:
-                self._write_owed(cast("Sequence[Append]", tasks), generation)
+            if is_deferred:
+                self._write_deferred(cast("Sequence[Append]", tasks), generation)
             elif generation > self._failed_generation:
                 reports = [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)]
                 try:
-                    reports = self._carry_out(tasks, generation)
+                    reports = self._execute(tasks, generation)
                 finally:
                     self._report(self._commits, reports)
 
-    def _write_owed(self, tasks: Sequence[Append], generation: int) -> None:
-        """What was reported is tried until it is on disk; what follows a failure never was."""
+    def _write_deferred(self, tasks: Sequence[Append], generation: int) -> None:
+        """Write deferred segments, retrying as needed. Those after a failure were never reported, and are dropped."""
         if generation <= self._failed_generation:
             self.owed.drop(tasks)
             return
         error: StorageError | None = None
         try:
             for reports in self.owed.write(tasks):
-                self._report(self._late_commits, reports)
+                self._report(self._deferred_commits, reports)
                 error = reports[-1].error
         except BaseException:
-            self._report(self._late_commits, [TaskReport(tasks[0], StorageError(_WRITER_FAILED), is_fatal=True)])
+            self._report(self._deferred_commits, [TaskReport(tasks[0], StorageError(_WRITER_FAILED), is_fatal=True)])
             raise
         if error is not None:
             self._failed_generation = generation
@@ -205,21 +209,21 @@ class Disk:
         commits.append(reports)
         self._wakeup.set()
 
-    def _more_appends(self, tasks: list[Task], first: _Asked) -> list[_Asked | None]:
-        """Add the segments that wait already to those of one commit; returns what was taken and is none of them."""
+    def _more_appends(self, tasks: list[Task], first: _QueuedTask) -> list[_QueuedTask | None]:
+        """Add the segments that are already queued to `tasks`. Return the dequeued item that did not fit, if any."""
         size = 0
         with suppress(Empty):
             while size < limits.SEGMENT_BYTES_MAX:
                 next_ = self._queue.get_nowait()
                 if next_ is None or not isinstance(next_.task, Append):
                     return [next_]
-                if (next_.generation, next_.is_owed) != (first.generation, first.is_owed):
+                if (next_.generation, next_.is_deferred) != (first.generation, first.is_deferred):
                     return [next_]
                 tasks.append(next_.task)
                 size += len(next_.task.segment.data)
         return []
 
-    def _carry_out(self, tasks: Sequence[Task], generation: int) -> list[TaskReport]:
+    def _execute(self, tasks: Sequence[Task], generation: int) -> list[TaskReport]:
         reports = self._writer.carry_out(tasks)
         if reports[-1].error is not None:
             self._failed_generation = generation
@@ -227,27 +231,26 @@ class Disk:
 
 
 class Pace:
-    """Judges by the last commits whether the disk is so quick that the server's loop may wait for it itself.
+    """Tracks recent commit latency, to decide whether the event loop may write to the disk inline.
 
-    Handing a commit to a thread costs more than waiting for it, because the interpreter changes hands twice. On two
-    cores, with 16 or 100 clients that wait for each answer, a set takes 14 % less processor time without the thread.
-    When the disk begins to stall, the thread waits while the loop answers reads and pings. Now and then the loop tries
-    whether the stall is over.
+    On a fast disk, handing a commit to a thread costs more CPU than waiting for it, because the GIL changes hands
+    twice. When the disk starts to stall, commits move to the thread, so that the loop can still serve reads and pings.
+    From time to time the loop tries inline commits again.
 
     Attributes:
-        is_quick: the loop may wait for the next one.
+        is_fast: the loop may run the next commit inline.
     """
 
     def __init__(self) -> None:
         self.is_quick = False
-        self._average_ms = _QUICK_MS
+        self._average_ms = _FAST_MS
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
     def took(self, commit_ms: float) -> None:
-        """Count a commit, which the loop has waited for if the disk was quick, and else the thread."""
+        """Record a commit's duration. It ran inline if the disk `is_fast`, and in the thread otherwise."""
         if self.is_quick:
             self._average_ms += (min(commit_ms, _SPIKE_MS) - self._average_ms) * _WEIGHT
-            self.is_quick = self._average_ms < _QUICK_MS and commit_ms < _STANDSTILL_MS
+            self.is_quick = self._average_ms < _FAST_MS and commit_ms < _STANDSTILL_MS
             return
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL if commit_ms > _STALL_MS else self._commits_until_trial - 1
         if not self._commits_until_trial:
@@ -259,8 +262,8 @@ class Pace:
 class OwedSegments:
     """Segments that were reported before they are on this disk. The loop adds them, and the thread writes them.
 
-    While the disk is full they stay in memory, up to a limit, and clients are served. If a crash loses them, the leader
-    sends them again.
+    While the disk is full they stay in memory, up to a limit, and clients are still served. If a crash loses them, the
+    leader sends them again.
 
     Attributes:
         is_stuck: the disk is full.
@@ -268,8 +271,8 @@ class OwedSegments:
 
     def __init__(self, carry_out: Callable[[Sequence[Task]], list[TaskReport]]) -> None:
         self.is_stuck = False
-        self._carry_out = carry_out
-        self._added_bytes = self._settled_bytes = 0  # each is counted by one thread alone
+        self._execute = carry_out
+        self._added_bytes = self._settled_bytes = 0  # Each counter is written by only one thread.
         self._is_closing = threading.Event()
 
     def __bool__(self) -> bool:
@@ -277,40 +280,40 @@ class OwedSegments:
 
     @property
     def has_room(self) -> bool:
-        """Whether more may be reported before it is written."""
-        return self._added_bytes - self._settled_bytes < _OWED_BYTES_MAX
+        """Whether more segments may be deferred."""
+        return self._added_bytes - self._settled_bytes < _DEFERRED_BYTES_MAX
 
     def add(self, tasks: Sequence[Append]) -> None:
-        """Count these segments as owed."""
+        """Count these segments as deferred."""
         self._added_bytes += _bytes_of(tasks)
 
     def gather(self) -> None:
-        """Wait for more to share a commit."""
+        """Wait briefly, so that more segments can share one commit."""
         self._is_closing.wait(_GATHER_S)
 
     def write(self, tasks: Sequence[Append]) -> Iterator[list[TaskReport]]:
-        """What comes of each attempt: until they are on disk, or until `close`, unless the log cannot be trusted."""
+        """Write the segments, yielding each attempt's reports. Retry on a full disk, until `close`."""
         while True:
-            reports = self._carry_out(tasks)
+            reports = self._execute(tasks)
             error = reports[-1].error
             is_full = error is not None and not reports[-1].is_fatal
             if not is_full:
-                self.drop(tasks)  # Where the log cannot be trusted, the server is about to end.
+                self.drop(tasks)  # Either they are written, or the error is fatal and the server is about to stop.
             if is_full and not self.is_stuck:
                 logger.error("new writes stay in memory until the disk has space; clients are still served. %s", error)
             if self.is_stuck and error is None:
                 logger.warning("the disk takes writes again")
             self.is_stuck = is_full
             yield reports
-            if not is_full or self._is_closing.wait(_TRY_AGAIN_S):
+            if not is_full or self._is_closing.wait(_RETRY_S):
                 return
 
     def drop(self, tasks: Sequence[Append]) -> None:
-        """Nothing is owed of these any more."""
+        """Stop counting these segments as deferred."""
         self._settled_bytes += _bytes_of(tasks)
 
     def close(self) -> None:
-        """Stop waiting, for more segments and for space."""
+        """Stop waiting for more segments and for disk space."""
         self._is_closing.set()
 
 

@@ -1,4 +1,4 @@
-"""What a member asks of its disk, and what each of that does to the store. Plain calls, which block."""
+"""The tasks that a member gives its disk, and the blocking code that applies each one to the store."""
 
 from __future__ import annotations
 
@@ -36,36 +36,36 @@ from zkstore.zab.effects import (
 
 
 class Probe(NamedTuple):
-    """Write something that changes nothing: whether the disk takes writes again."""
+    """A write that changes nothing, to test whether the disk accepts writes again."""
 
 
 class Overrule(NamedTuple):
-    """Note that server lines with this `Membership.members_crc` are a record of what was: see `zab.own_lines`."""
+    """Records that the server lines with this `Membership.members_crc` are outdated. See `zab.own_lines`."""
 
     members_crc: int
 
 
 class Settle(NamedTuple):
-    """Note that all that the leader of this epoch has sent, and will send, is committed: see `Log.settled_epoch`."""
+    """Records that this epoch's leader sends only committed txns. See `Log.settled_epoch`."""
 
     epoch: int
 
 
 Memo: TypeAlias = Overrule | Settle
-"""Nobody waits for these."""
+"""Tasks that record metadata. Nothing waits for them."""
 
 Task: TypeAlias = DiskEffect | Probe | Memo | GoOver
 
 
 @dataclass(slots=True)
 class TaskReport:
-    """What became of one task.
+    """The outcome of one task.
 
     Attributes:
-        error: None if it is on disk.
-        is_fatal: the log can be trusted no more.
-        recovered: the tree that an Install has brought.
-        took_ms: the commit that it was part of.
+        error: None if the task's data is on disk.
+        is_fatal: the log can no longer be trusted.
+        recovered: the tree that an Install has loaded.
+        took_ms: the duration of the commit that included the task.
     """
 
     task: Task
@@ -76,17 +76,17 @@ class TaskReport:
 
 
 class Writer:
-    """Writes a store's log, facts and incoming trees.
+    """Writes a store's log, metadata and incoming snapshots.
 
-    `tree_lock` is held while an incoming tree takes the place of the store's checkpoint: code that writes or copies the
-    checkpoint holds it, too.
+    `tree_lock` is held while an incoming snapshot replaces the store's checkpoint. Code that writes or copies the
+    checkpoint holds it too.
 
-    What a `GoOver` says is noted before anything later is written. A task that finds it not noted yet, for want of
-    space, does that first, or fails.
+    A `GoOver` must be recorded before anything that follows it. If a full disk prevented that, the next task records it
+    first, or fails.
 
     Attributes:
-        make_room: empties the tree in memory before the next incoming one is loaded. A failure after that is fatal:
-            the next start finds the old tree on disk.
+        free_tree: empties the in-memory tree before the next incoming snapshot is loaded. A failure after that is
+            fatal, and the next start recovers the old tree from disk.
     """
 
     def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
@@ -94,22 +94,22 @@ class Writer:
         self._store = store
         self._tree_lock = tree_lock
         self._incoming: tuple[InstallBegin, Checkpoint] | None = None
-        self._to_note: GoOver | None = None
+        self._pending_version: GoOver | None = None
 
     def carry_out(self, tasks: Sequence[Task]) -> list[TaskReport]:
-        """One task, or segments that share a commit; all are on disk when this returns, or none."""
+        """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_s = time.perf_counter()
         recovered: Recovered | None = None
         try:
-            if self._to_note is not None and not isinstance(tasks[0], Memo | GoOver):
-                self._note_version()
+            if self._pending_version is not None and not isinstance(tasks[0], Memo | GoOver):
+                self._record_version()
             if type(tasks[0]) is Append:
                 failpoints.hit("write.before_append")
                 self._store.append([task.segment for task in tasks if type(task) is Append])
             else:
-                recovered = self._do(tasks[0])
+                recovered = self._apply(tasks[0])
         except StorageError as error:
-            # A log that was full is as it was. An arriving tree that does not fit its digest has replaced nothing.
+            # A full disk leaves the log unchanged, and an incoming snapshot with a bad digest has replaced nothing.
             return [TaskReport(tasks[0], error, is_fatal=self._is_fatal(tasks[0], error))]
         except MemoryError:
             return [TaskReport(tasks[0], memory_gone(self._store.directory.root), is_fatal=True)]
@@ -117,7 +117,7 @@ class Writer:
         return [TaskReport(task, None, False, recovered, took_ms) for task in tasks]
 
     def close(self) -> None:
-        """Let go of a tree that has not arrived whole."""
+        """Discard a partly received snapshot."""
         if self._incoming is not None:
             self._incoming[1].abandon()
             self._incoming = None
@@ -127,8 +127,8 @@ class Writer:
             return self._incoming is None and isinstance(task, Install)
         return not isinstance(error, DiskFullError)
 
-    def _do(self, task: Task) -> Recovered | None:
-        """Anything but segments. Raises StorageError."""
+    def _apply(self, task: Task) -> Recovered | None:
+        """Execute any task other than an append. Raises StorageError."""
         log = self._store.log
         match task:
             case Promise():
@@ -162,28 +162,30 @@ class Writer:
             case Probe():
                 log.set_epochs(log.epochs)
             case Overrule():
-                with suppress(StorageError):  # The next thing that must be written will say so.
+                with suppress(StorageError):  # The next required write will report the error.
                     log.set_overruled_lines(task.members_crc)
             case Settle():
-                with suppress(StorageError):  # Only tools that inspect the directory need it.
+                with suppress(StorageError):  # Only tools that inspect the directory need this value.
                     log.set_settled_epoch(task.epoch)
             case GoOver():
-                self._to_note = task
-                with suppress(StorageError):  # What comes next has to try it again.
-                    self._note_version()
+                self._pending_version = task
+                with suppress(StorageError):  # The next task retries it.
+                    self._record_version()
             case Append():
                 raise AssertionError("segments go another way")
         return None
 
-    def _note_version(self) -> None:
-        """Raises StorageError, unless all that fails is to make way for an older release: that one has to wait then,
-        but nothing else."""
-        wanted = self._to_note
+    def _record_version(self) -> None:
+        """Record the pending version change. Raises StorageError, unless the change is a downgrade.
+
+        A failed downgrade delays only the return to an older release, so other writes may continue.
+        """
+        wanted = self._pending_version
         if wanted is None:
             return
         try:
             self._store.go_over(*wanted)
-            self._to_note = None
+            self._pending_version = None
         except StorageError:
             known = reached(self._store.directory)
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
@@ -197,12 +199,13 @@ class Writer:
         make_room, self.make_room = self.make_room, None
         if make_room is not None:
             self._incoming = None
-            with self._tree_lock:  # A checkpoint that is under way still reads the old tree.
+            with self._tree_lock:  # A running checkpoint still reads the old tree.
                 make_room()
         failpoints.hit("incoming.before_load")
-        loaded = self._store.load_incoming(incoming)  # What does not fit its digest ends here, with the old tree there.
+        # A digest mismatch fails here, before the old checkpoint is replaced.
+        loaded = self._store.load_incoming(incoming)
         members = None
-        with suppress(ConfigError):  # Of an observed ensemble, whose text is its own affair.
+        with suppress(ConfigError):  # An observed Apache ensemble may have a configuration that zkstore cannot parse.
             members = members_in(loaded[0])
         if members is not None:
             self._store.go_over(max(members.ensemble_version, reached(self._store.directory).version))

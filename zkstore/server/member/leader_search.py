@@ -1,7 +1,7 @@
-"""Finds the leader of an Apache ensemble that is observed, among all its voters that are known here.
+"""Finds the leader of an observed Apache ensemble among all known voters.
 
-Where there is none, the log says what was found in its place. Apache's ports close a connection that they do not
-understand without a word, so a port that does this is asked in the protocols of the other ports (`_identify`).
+If there is no leader, the log says what is listening at each address instead. ZooKeeper silently closes a connection
+that it does not understand, so `_identify` tries the protocols of its other ports.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from zkstore.zab.membership import Member
 
 _NONCE_BYTES: Final = 16
 _VOTE: Final = struct.pack(">qiiqqqqi", 1 << 62, 40, 0, -1, 0, 0, 0, 1)
-"""A server id that no voter has, and its empty vote. Apache does not count it, and answers with its server lines."""
+"""An empty vote from a server id that no voter has. ZooKeeper ignores the vote, and replies with its server lines."""
 
-_ANSWER_S: Final = 1.5
-_ANSWER_BYTES_MAX: Final = 1 << 14
-_ASK_AGAIN_S: Final = 60.0
-"""Each question that a server does not understand leaves a line in its log."""
+_PROBE_TIMEOUT_S: Final = 1.5
+_RESPONSE_BYTES_MAX: Final = 1 << 14
+_PROBE_INTERVAL_S: Final = 60.0
+"""How often a port is probed. Each probe that a server does not understand adds a line to its log."""
 
 ALONE: Final = (
     "A server that stands alone cannot be observed: give it a server.1 line and standaloneEnabled=false and restart"
@@ -42,7 +42,7 @@ ALONE: Final = (
 )
 _QUORUM_PORT: Final = "Name the quorum port, the first one in the server.N line (usually 2888)"
 
-_OUT_OF_REACH: Final = (
+_UNREACHABLE_ADVICE: Final = (
     (
         "refused",
         "Only a leader listens at its quorum port, so name all voters, and check that they run and have a leader."
@@ -51,7 +51,7 @@ _OUT_OF_REACH: Final = (
     ("no answer|unreachable|no route", "Check that the host is up, and that no firewall or container hides this port"),
     ("name|label", "Check the spelling of the host, or give its IP address"),
 )
-_TURNED_AWAY: Final = (
+_REJECTED_ADVICE: Final = (
     (
         "accept.*certificate",
         "The leader must trust the certificate in ssl.quorum.keyStore.location. ZooKeeper 3.9.6 also wants this"
@@ -59,44 +59,44 @@ _TURNED_AWAY: Final = (
     ),
     ("DIGEST-MD5|at the log-in", "ZooKeeper 3.9.6 accepts DIGEST-MD5 only with zookeeper.fips-mode=false"),
 )
-"""Advice, by a pattern for the reason."""
+"""Advice for the operator, each with a pattern that matches the failure's reason."""
 
 
 class LeaderSearch:
-    """Dials the known voters; `complain` gets the reason whenever none of them leads."""
+    """Dials the known voters. `warn` is called with the reason whenever none of them is the leader."""
 
     def __init__(
         self,
         config: EnsembleConfig,
         replica: ReplicaState,
         certificates: Certificates | None,
-        complain: Callable[[str], None],
+        warn: Callable[[str], None],
     ) -> None:
         self._config = config
         self._replica = replica
         self._certificates = certificates
-        self._complain = complain
+        self._warn = warn
         self._findings: dict[str, tuple[float, tuple[str, str] | None]] = {}
 
     async def find(self, interpreted: Callable[[], Interpreter], *, has_served: bool) -> ApacheLink | None:
-        """The link to the leader, or None. If this server `has_served`, it is known that the ensemble lets it in."""
+        """Return a link to the leader, or None. `has_served` means that this server was admitted before."""
         failures: list[Failure] = []
-        for servers in (self._config.others, self._newcomers()):
+        for servers in (self._config.others, self._unconfigured_voters()):
             try:
                 return await find_leader(servers, interpreted, self._proof(has_served=has_served))
             except NoLeaderError as error:
                 failures += error.failures
-        if has_served:  # The addresses are right, and the ensemble is most likely electing.
-            self._complain(f"no leader is found: {NoLeaderError(failures)}")
+        if has_served:  # The addresses are correct, so an election is most likely in progress.
+            self._warn(f"no leader is found: {NoLeaderError(failures)}")
         else:
-            self._complain(f"no leader is found: {await self._explain(failures)}")
+            self._warn(f"no leader is found: {await self._explain(failures)}")
         return None
 
     async def _explain(self, failures: Sequence[Failure]) -> str:
-        """What is at each address, then what to do."""
+        """Describe what was found at each address, followed by advice."""
         found, advice = [], []
         for failure in failures:
-            table = _OUT_OF_REACH if failure.is_out_of_reach else _TURNED_AWAY
+            table = _UNREACHABLE_ADVICE if failure.is_out_of_reach else _REJECTED_ADVICE
             usual = next((text for pattern, text in table if re.search(pattern, failure.reason)), "")
             what, remedy = await self._finding(failure) or (failure.reason, usual)
             found.append(f"{failure.dialler.text}: {what}")
@@ -104,29 +104,29 @@ class LeaderSearch:
         return ". ".join(["; ".join(found), *filter(None, dict.fromkeys(advice))])
 
     async def _finding(self, failure: Failure) -> tuple[str, str] | None:
-        """What listens there and what to do about it, where more can be said than the failure does."""
-        if failure.is_out_of_reach or "zkstore manual" in failure.reason:  # The latter is a zkstore server.
+        """Return what listens at the address and advice, or None if the failure's reason says it all."""
+        if failure.is_out_of_reach or "zkstore manual" in failure.reason:  # That text comes from a zkstore server.
             return None
         if "b'HTTP/" in failure.reason:
             return "this is an HTTP port, such as the AdminServer's", _QUORUM_PORT
         due_s, finding = self._findings.get(failure.dialler.text, (0.0, None))
         if trio.current_time() >= due_s:
             finding = await self._identify(failure.dialler)
-            self._findings[failure.dialler.text] = trio.current_time() + _ASK_AGAIN_S, finding
+            self._findings[failure.dialler.text] = trio.current_time() + _PROBE_INTERVAL_S, finding
         return finding
 
     async def _identify(self, dialler: Dialler) -> tuple[str, str] | None:
-        """Ask until an answer shows what the port is. What this server was set up for is no news."""
-        if finding := _client_port(await _ask(dialler, b"srvr")) or _election_port(await _ask(dialler, _VOTE)):
+        """Probe the port until a response identifies it. Skip SASL and TLS if they are configured here."""
+        if finding := _client_port(await _probe(dialler, b"srvr")) or _election_port(await _probe(dialler, _VOTE)):
             return finding
         login = QuorumLogin("", "", "").outgoing
-        if self._config.login is None and (await _ask(dialler, login)).startswith(login[:8]):
+        if self._config.login is None and (await _probe(dialler, login)).startswith(login[:8]):
             return (
                 "it wants a SASL log-in (quorum.auth.enableSasl)",
                 "Set zkstore.observeUser and zkstore.observePassword to a DIGEST-MD5 user of its QuorumServer section;"
                 " ZooKeeper 3.9.6 accepts that only with zookeeper.fips-mode=false",
             )
-        if self._certificates is None and re.match(rb"[\x15\x16]\x03", await _ask(dialler, _tls_hello())):
+        if self._certificates is None and re.match(rb"[\x15\x16]\x03", await _probe(dialler, _tls_hello())):
             return (
                 "it speaks TLS",
                 "If this is the quorum port, set sslQuorum=true and the ssl.quorum.* files; ZooKeeper 3.9.6 wants this"
@@ -134,8 +134,11 @@ class LeaderSearch:
             )
         return None
 
-    def _newcomers(self) -> list[Member]:
-        """The voters that the ensemble names and the configuration does not. They have no ids of their own here."""
+    def _unconfigured_voters(self) -> list[Member]:
+        """Return the voters in the ensemble's configuration that this server's own configuration lacks.
+
+        They have no ids here, so they borrow the id of the first configured voter.
+        """
         configured = {address[:2] for member in self._config.others for address in member.addresses}
         try:
             named = members_in(self._replica.tree)
@@ -159,42 +162,42 @@ class LeaderSearch:
         return QuorumLogin(*self._config.login, secrets.token_hex(_NONCE_BYTES))
 
 
-async def _ask(dialler: Dialler, question: bytes) -> bytes:
-    """All that a port answers in a short time."""
-    answer = b""
-    with trio.move_on_after(_ANSWER_S), suppress(OSError, trio.BrokenResourceError):
+async def _probe(dialler: Dialler, query: bytes) -> bytes:
+    """Send `query` to a port, and return all that it responds within a short time."""
+    response = b""
+    with trio.move_on_after(_PROBE_TIMEOUT_S), suppress(OSError, trio.BrokenResourceError):
         dialled = await dialler.dial()
         async with trio.SocketStream(trio.socket.from_stdlib_socket(dialled.socket)) as stream:
-            await stream.send_all(question)
-            while len(answer) < _ANSWER_BYTES_MAX and (data := await stream.receive_some()):
-                answer += data
-    return answer
+            await stream.send_all(query)
+            while len(response) < _RESPONSE_BYTES_MAX and (data := await stream.receive_some()):
+                response += data
+    return response
 
 
-def _client_port(answer: bytes) -> tuple[str, str] | None:
-    """What the port is and what to do, if its answer to srvr shows that."""
-    if b"-zkstore-" in answer:
+def _client_port(response: bytes) -> tuple[str, str] | None:
+    """Return a description and advice if the response to srvr shows a client port."""
+    if b"-zkstore-" in response:
         return (
             "this is a zkstore server's port for clients",
             "Only Apache ZooKeeper can be observed; to add a server to zkstore, see `zkstore manual ensemble`",
         )
-    if b"Mode: standalone" in answer:
+    if b"Mode: standalone" in response:
         return "this is the port for clients of a standalone ZooKeeper", ALONE
-    if re.match(rb"Zookeeper version|This ZooKeeper instance|srvr is not executed", answer):
+    if re.match(rb"Zookeeper version|This ZooKeeper instance|srvr is not executed", response):
         return "this is ZooKeeper's port for clients", _QUORUM_PORT
     return None
 
 
-def _election_port(answer: bytes) -> tuple[str, str] | None:
-    """What the port is and what to do, if its answer to `_VOTE` shows that."""
-    voters = re.findall(rb"server\.\d+=([\w.:%\[\]-]+:\d+):\d+(?:\|\S+)?:participant", answer)
+def _election_port(response: bytes) -> tuple[str, str] | None:
+    """Return a description and advice if the response to `_VOTE` shows an election port."""
+    voters = re.findall(rb"server\.\d+=([\w.:%\[\]-]+:\d+):\d+(?:\|\S+)?:participant", response)
     if not voters:
         return None
     return "this is ZooKeeper's election port", f"Name the voters' quorum ports: {b','.join(sorted(voters)).decode()}"
 
 
 def _tls_hello() -> bytes:
-    """How a client begins a TLS handshake."""
+    """Return a TLS ClientHello."""
     outgoing = ssl.MemoryBIO()
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="zookeeper")
     with suppress(ssl.SSLWantReadError):

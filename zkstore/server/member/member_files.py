@@ -1,11 +1,11 @@
-"""The files in which operators' scripts look for the members, brought in line with what the ensemble has agreed on.
+"""Keeps ZooKeeper's dynamic configuration files in line with the committed membership, for operators' scripts.
 
-    zoo.cfg.dynamic.VERSION   the server lines; the version is that of /zookeeper/config
-    zoo.cfg                   names that file (dynamicConfigFile) in place of the lines it had
-    zoo.cfg.bak               the zoo.cfg as it was with those lines
+    zoo.cfg.dynamic.VERSION   the server lines; VERSION is that of /zookeeper/config
+    zoo.cfg                   refers to that file (dynamicConfigFile) instead of listing the servers
+    zoo.cfg.bak               the original zoo.cfg, with its server lines
 
-As Apache's server has them, and only where clients may change the members. All else in the zoo.cfg stays as the
-operator wrote it. The log knows the members as well, so a file that cannot be written stops nothing.
+The files have ZooKeeper's layout, and are written only if reconfig is enabled. The rest of zoo.cfg stays as the
+operator wrote it. The log also stores the membership, so failing to write a file does not stop the server.
 """
 
 from __future__ import annotations
@@ -33,29 +33,29 @@ _SECURE_CLIENT: Final = ("secureClientPort", "secureClientPortAddress")
 
 
 class MemberFiles:
-    """The files of one server. `agreed` may be called at any time, `run` writes."""
+    """One server's dynamic configuration files. `update` may be called at any time, and `run` does the writing."""
 
     def __init__(self, config_file: Path, server_id: int, named: Membership) -> None:
-        """`named` are the members that the files name already."""
+        """`named` is the membership that the files already contain."""
         self._config_file = config_file
         self._named = named
         self._server_id = server_id
         self._members: Membership | None = None
-        self._is_news = trio.Event()
-        self._has_complained = False
+        self._has_update = trio.Event()
+        self._has_warned = False
 
     def agreed(self, members: Membership) -> None:
-        """These are the members. A file without this server would keep it from starting, so there is none then."""
+        """Schedule a write of these members, unless they exclude this server, which could not start from that file."""
         if self._server_id in members.by_id:
             self._members = members
-            self._is_news.set()
+            self._has_update.set()
 
     async def run(self) -> None:
-        """Write what there is to be written, until cancelled."""
+        """Write each update, until cancelled."""
         while True:
-            await self._is_news.wait()
-            self._is_news = trio.Event()
-            assert self._members is not None, "news are members"
+            await self._has_update.wait()
+            self._has_update = trio.Event()
+            assert self._members is not None, "an update always has members"
             await trio.to_thread.run_sync(self._write, self._members)
 
     def _write(self, members: Membership) -> None:
@@ -63,20 +63,20 @@ class MemberFiles:
             write(self._config_file, members, members.by_id[self._server_id])
         except (StorageError, ConfigError, OSError) as error:
             reason = error.__cause__ or error
-            if not (self._has_complained or members.has_same_members(self._named)):
+            if not (self._has_warned or members.has_same_members(self._named)):
                 logger.warning(
-                    "%s does not name the members that the ensemble has agreed on, and cannot be changed (%s). This "
-                    "server knows them all the same; scripts that read the file do not",
+                    "%s does not list the committed membership, and cannot be updated (%s). This "
+                    "server is not affected, but scripts that read the file see outdated members",
                     self._config_file,
                     reason.strerror if isinstance(reason, OSError) else reason,
                 )
-                self._has_complained = True
+                self._has_warned = True
 
 
 def write(config_file: Path, members: Membership, me: Member) -> None:
-    """Have the files say what was agreed on. Raises StorageError, ConfigError and OSError, with the old zoo.cfg there.
+    """Write the committed membership. Raises StorageError, ConfigError and OSError, and keeps the old zoo.cfg then.
 
-    Of where clients come in a zoo.cfg says nothing more where this server's own line does.
+    Client port settings are removed from zoo.cfg if this server's own line makes them redundant.
     """
     here = config_file.absolute()
     lines_file = here.with_name(f"{here.name}.dynamic.{members.version:x}")
@@ -92,20 +92,20 @@ def write(config_file: Path, members: Membership, me: Member) -> None:
         *_redundant(me.client, _CLIENT, given),
         *_redundant(me.secure_client, _SECURE_CLIENT, given),
     }
-    now = _pointing(text, lines_file, gone, here)
+    now = _rewrite_config(text, lines_file, gone, here)
     if now == text:
         return
     if any(MEMBER_KEY.fullmatch(one.key) for one in given):
         replace_file(here.with_name(f"{here.name}.bak"), before, like=here)
     line_end = "\r\n" if "\r\n" in text else "\n"
     replace_file(here.resolve(), now.replace("\n", line_end).encode(errors="surrogateescape"), like=here)
-    logger.info("%s names the members in %s, as agreed on", config_file, lines_file.name)
+    logger.info("%s now refers to the committed membership in %s", config_file, lines_file.name)
 
 
 def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterable[Given]) -> Collection[str]:
-    """Which of the `keys`, of a port and its address, say nothing more than the server's own line does.
+    """Return those of `keys`, a port's and its address's, that this server's own line makes redundant.
 
-    That has all interfaces where it names none; a narrower address is to go on keeping others out.
+    A line without a host means all interfaces. A narrower address setting is kept then, because it restricts access.
     """
     if line is None:
         return ()
@@ -114,8 +114,8 @@ def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterabl
     return keys[:1] if line.host == ALL_INTERFACES and is_narrower else keys
 
 
-def _pointing(text: str, lines_file: Path, gone: Collection[str], name: Path) -> str:
-    """The text of a zoo.cfg with `lines_file` as its dynamicConfigFile, and without the settings that are `gone`."""
+def _rewrite_config(text: str, lines_file: Path, gone: Collection[str], name: Path) -> str:
+    """Return the zoo.cfg text with `lines_file` as its dynamicConfigFile, and without the settings in `gone`."""
     wanted, settled = str(lines_file), [settings.BY_NAME[key] for key in gone]
     given = list(sources.from_properties(text, name))
     is_gone = [MEMBER_KEY.fullmatch(one.key) is not None or settings.find(one.key) in settled for one in given]
@@ -126,5 +126,7 @@ def _pointing(text: str, lines_file: Path, gone: Collection[str], name: Path) ->
     escaped = wanted.replace("\\", "\\\\")
     now = "\n".join([*kept, f"{_POINTER}={escaped}", ""])
     if wanted not in [one.value for one in sources.from_properties(now, name)]:
-        raise ConfigError(f"{wanted}: a zoo.cfg cannot name this path; give it one without blanks and signs")
+        raise ConfigError(
+            f"{wanted}: a zoo.cfg cannot name this path; give it one without spaces or special characters"
+        )
     return now

@@ -1,4 +1,4 @@
-"""The other members of a zkstore ensemble: what this server sends to them, and its role among them."""
+"""The peers of a member of a zkstore ensemble: sends its messages to them, and tracks its role among them."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ from zkstore.zab.membership import Member
 
 logger = logging.getLogger(__name__)
 
-_BACKLOG_BYTES_MAX: Final = 32 << 20  # two of a leader's windows; only a snapshot brings more than the disk takes
+_BACKLOG_BYTES_MAX: Final = 32 << 20  # Twice a leader's window. Only a snapshot arrives faster than the disk writes.
 _RESIGN_S_MAX: Final = 2.0
-_RESIGN_LOOK_S: Final = 0.005
-_PATIENT_WITH_OTHERS_MS: Final = 3_000
+_RESIGN_POLL_S: Final = 0.005
+_NO_LEADER_WARNING_MS: Final = 3_000
 
 
 class Neighbours:
-    """The `Companions` of a member of a zkstore ensemble.
+    """The `Peers` of a member of a zkstore ensemble.
 
     Attributes:
-        links: the connections with the other members. What they say goes straight to the member.
+        links: the connections to the other members. Incoming messages go straight to the member.
     """
 
     has_all: Final = False
@@ -55,12 +55,12 @@ class Neighbours:
         config: EnsembleConfig,
         listeners: Sequence[Listener],
         *,
-        tells: Callable[[Callable[[], None]], None],
-        moves_clients: Callable[[Member, Member], None],
-        overrules: Callable[[int], None],
+        dispatch: Callable[[Callable[[], None]], None],
+        on_client_move: Callable[[Member, Member], None],
+        on_lines_outdated: Callable[[int], None],
         certificates: Certificates | None = None,
     ) -> None:
-        """`tells` runs an event for the member that does not come by `sources`; `Roster` explains the other two."""
+        """`dispatch` runs a member event that does not come from `sources`. See `PeerAddresses` for the callbacks."""
         settings = member.peer.settings
         self.serving = trio.Event()
         self.role_metrics = RoleMetrics(member.replica.now_ms)
@@ -76,25 +76,25 @@ class Neighbours:
         self._member = member
         self._peer = member.peer
         self._replica = member.replica
-        self._tells = tells
+        self._dispatch = dispatch
         self._nursery: trio.Nursery | None = None
-        self._trees = TreeSender(store, checkpoints, self.links)
+        self._snapshots = TreeSender(store, checkpoints, self.links)
         path = config.config_file
         self._files = None if path is None else MemberFiles(path, config.server_id, config.membership)
-        self._roster = Roster(
+        self._addresses = Roster(
             self._peer,
             self.links,
             config,
-            moves_clients,
-            overrules,
-            agreed=lambda members: None if self._files is None else self._files.agreed(members),
+            on_client_move,
+            on_lines_outdated,
+            on_members=lambda members: None if self._files is None else self._files.agreed(members),
         )
         self._leader_link = 0
         self._is_paused = self._is_resigning = False
         self._attempts = Attempts(logger)
-        self._complain_at_ms: int | None = None
+        self._warn_at_ms: int | None = None
         self._has_served = True
-        self._last_obstacle = ""
+        self._last_failure = ""
         self.heard, self.dialled, self.received, self.broke = (
             member.heard,
             member.dialled,
@@ -112,14 +112,14 @@ class Neighbours:
             Follow: self._follow,
             Look: self._look,
         }
-        self._roster.follow()
+        self._addresses.follow()
         self._peer.abilities = self.links.greeting.abilities
 
     @property
     def mode(self) -> str:
         return MODES[self._peer.role]
 
-    # --- the server's life ------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         try:
@@ -133,39 +133,39 @@ class Neighbours:
             self._nursery = None
 
     def tick(self) -> None:
-        self._roster.follow()
-        if self._complain_at_ms is not None and self._replica.now_ms >= self._complain_at_ms:
-            self._complain_at_ms = None
+        self._addresses.follow()
+        if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
+            self._warn_at_ms = None
             if self._peer.role == LOOKING:
-                ended = f". The last attempt ended: {self._last_obstacle}" if self._last_obstacle else ""
-                logger.warning("%s yet: %s%s", self._who_is_not_served, self._whom_it_waits_for(), ended)
+                ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
+                logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
 
     async def resign(self) -> None:
         self._is_resigning = True
         if self._peer.config.voters != {self._config.server_id}:
-            self._tells(partial(self._member.hand_over, retires=True))
+            self._dispatch(partial(self._member.hand_over, retires=True))
             with trio.move_on_after(_RESIGN_S_MAX):
                 while self._peer.role == LEADING and any(learner.votes for learner in self._peer.learners()):
-                    await trio.sleep(_RESIGN_LOOK_S)
+                    await trio.sleep(_RESIGN_POLL_S)
         await self.links.finish()
 
     def close(self) -> None:
         self.links.close()
 
-    # --- what others say --------------------------------------------------------------------------
+    # --- incoming messages ------------------------------------------------------------------------
 
     def _turn(self) -> None:
         self.links.turn()
 
     def accepted(self, link: int, server_id: int) -> None:
-        """Another server has opened a link: see `PeerEvents`, all of which the member takes itself."""
+        """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
         self._member.accepted(link)
 
-    # --- what is said to them ---------------------------------------------------------------------
+    # --- outgoing messages ------------------------------------------------------------------------
 
-    def send(self, asked_of_disk: Sequence[Task]) -> None:
+    def send(self, disk_tasks: Sequence[Task]) -> None:
         self.links.flush()
-        newest = asked_of_disk[-1] if asked_of_disk else None
+        newest = disk_tasks[-1] if disk_tasks else None
         if type(newest) is Append and self._peer.role == LEADING:
             failpoints.hit("write.proposed")
             self.role_metrics.proposed(len(newest.segment.data))
@@ -186,23 +186,23 @@ class Neighbours:
 
     def _begin_snapshot(self, effect: SendSnapshot) -> None:
         if self._nursery is not None:
-            self._nursery.start_soon(self._send_tree, effect)
+            self._nursery.start_soon(self._send_snapshot, effect)
 
-    async def _send_tree(self, effect: SendSnapshot) -> None:
-        """Send the whole tree, and say so."""
+    async def _send_snapshot(self, effect: SendSnapshot) -> None:
+        """Send a snapshot to a learner, and report the result to the member."""
         link = effect.link
         try:
-            sent = await self._trees.send(*effect)
+            sent = await self._snapshots.send(*effect)
         except StorageError as error:
-            logger.error("a learner needs the whole tree, and it cannot be sent. %s", error)
+            logger.error("a learner needs a snapshot, but it cannot be sent. %s", error)
             self.links.hang_up(link, "the tree cannot be sent")
-            self._tells(partial(self._member.broke, link))
+            self._dispatch(partial(self._member.broke, link))
             return
         if sent is not None:
             self.role_metrics.snapshot_sent()
-            self._tells(partial(self._member.snapshot_sent, link, *sent))
+            self._dispatch(partial(self._member.snapshot_sent, link, *sent))
 
-    # --- what this server is among them -----------------------------------------------------------
+    # --- role changes -----------------------------------------------------------------------------
 
     def _note(self, effect: Note) -> None:
         if self._peer.role == LOOKING:
@@ -222,7 +222,7 @@ class Neighbours:
     def _serve(self, text: str, *, leads: bool = False, votes: bool = True) -> None:
         logger.info("%s; clients are served", text)
         self._attempts.succeeded()
-        self._complain_at_ms = None
+        self._warn_at_ms = None
         self._has_served = True
         self.role_metrics.serves(self._replica.now_ms, leads=leads, votes=votes)
         self.serving.set()
@@ -230,54 +230,55 @@ class Neighbours:
     def _look(self, effect: Look) -> None:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
-        self._attempts.tell(f"{self._who_is_not_served} {how_long}: {effect.reason}")
-        if self._has_served:  # What fails again and again is told once, and not put off each time.
-            self._complain_at_ms = self._replica.now_ms + _PATIENT_WITH_OTHERS_MS
-        self._last_obstacle = "" if self._has_served else effect.reason
+        self._attempts.tell(f"{self._service_status} {how_long}: {effect.reason}")
+        # Start the timer only once, so that repeated failures neither repeat nor delay the warning.
+        if self._has_served:
+            self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
+        self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
         self.role_metrics.looks(self._replica.now_ms)
 
     @property
-    def _who_is_not_served(self) -> str:
+    def _service_status(self) -> str:
         settings = self._replica.settings
         if settings.read_only_mode and settings.local_sessions:
             return "only clients that ask for read-only service are served"
         return "no clients are served"
 
-    def _whom_it_waits_for(self) -> str:
+    def _why_no_leader(self) -> str:
         leader = self._peer.leader_id
         if leader is not None and leader != self._config.server_id and self.links.reaches(leader):
-            return f"server {leader} is to lead, and has yet to bring this one in step"
+            return f"server {leader} was elected leader, but has not synced this server yet"
         others = sorted(self._peer.config.voters - {self._config.server_id})
         missing = [str(server_id) for server_id in others if not self.links.reaches(server_id)]
         if missing:
-            return f"no quorum; servers that are not reached: {', '.join(missing)}"
+            return f"no quorum; unreachable servers: {', '.join(missing)}"
         return "all voters can be reached, but they have not agreed on a leader"
 
 
 class TreeSender:
-    """Sends the newest snapshot to learners that are too far behind, several at a time; makes one if none serves."""
+    """Sends the newest snapshot to learners that are too far behind, concurrently. It takes a new one if needed."""
 
     def __init__(self, store: Store, checkpoints: Checkpoints, links: PeerLinks) -> None:
         self._store = store
         self._checkpoints = checkpoints
         self._links = links
-        self._opening = trio.Lock()  # What is being sent is shared, and kept by one thread at a time.
+        self._opening = trio.Lock()  # Senders share the outgoing snapshot, so only one thread may open it at a time.
 
     async def send(self, link: int, after_zxid: int = 0, recent_zxid: int = 0) -> tuple[int, int] | None:
-        """Send at the link's own pace; the zxid and CRC that the tree is of, None if the link broke meanwhile. For the
-        other two see `SendSnapshot`.
+        """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
 
-        Raises StorageError if there is no sound tree to be sent; the link stands then.
+        For the two zxids, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
+        then.
         """
         try:
             outgoing = await self._open(max(after_zxid, recent_zxid))
         except DamageError as damage:
-            logger.error("%s. A learner needs the whole tree, and another snapshot is made for it", damage)
+            logger.error("%s. Taking a new snapshot for a learner", damage)
             outgoing = None
         if outgoing is None:
             await self._checkpoints.write(with_snapshot=True)
-            outgoing = await self._open(after_zxid)  # Without space there is still the one from before.
+            outgoing = await self._open(after_zxid)  # If the disk was full, the previous snapshot may still do.
         if outgoing is None:
             raise StorageError("no snapshot could be made for a learner", where=self._store.directory.root)
         mark, began_s = outgoing.mark, trio.current_time()
@@ -294,7 +295,7 @@ class TreeSender:
         return mark.zxid, mark.crc
 
     async def _open(self, least_zxid: int) -> Outgoing | None:
-        """The newest snapshot, unless it is older than that. Raises DamageError."""
+        """Open the newest snapshot, or return None if it is older than `least_zxid`. Raises DamageError."""
         async with self._opening:
             outgoing = await trio.to_thread.run_sync(self._store.open_outgoing)
         if outgoing is not None and outgoing.mark.zxid < least_zxid:

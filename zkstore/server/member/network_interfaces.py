@@ -1,10 +1,10 @@
-"""Which interfaces of this machine a host in a server line means, for the port that other servers call at.
+"""Maps the host in a server line to the local interfaces that the peer port listens on.
 
-The addresses that the host leads to here. All interfaces where these would keep the others out, or say nothing:
+Normally these are the addresses that the host resolves to. The port listens on all interfaces in these cases:
 
-    0.0.0.0             the owner wants it so
-    an unknown name     a pod's before it is ready; or one that still leads to the machine where its server was before
-    a loopback address  Debian gives one to a machine's own name; unless the others are at this machine, too
+    0.0.0.0             the operator asks for it
+    an unknown name     a pod's name before the pod is ready, or a name that still points to the server's old machine
+    a loopback address  Debian maps the machine's own name to one; not if all other servers are local too
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ logger = logging.getLogger(__name__)
 
 
 class Interfaces(NamedTuple):
-    """Addresses to listen at. `remark` says why they are not what the host names; or it is empty."""
+    """Addresses to listen on. If they differ from what the host resolves to, `remark` says why."""
 
     addresses: tuple[str, ...]
     remark: str = ""
 
 
 def to_listen_at(places: Iterable[tuple[str, int]], others: Collection[str]) -> list[tuple[str, int]]:
-    """Addresses and ports for `places`, hosts and ports; of one port either all interfaces or some."""
+    """Return the addresses to bind for the (host, port) pairs. A port binds all interfaces or specific ones."""
     by_port: dict[int, dict[str, None]] = {}
     for host, port in places:
         interfaces = meant(host, others)
@@ -46,10 +46,10 @@ def to_listen_at(places: Iterable[tuple[str, int]], others: Collection[str]) -> 
 
 
 def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str:
-    """Where to listen for clients at `host`.
+    """Return the address on which to listen for clients at `host`.
 
-    If the other servers know this one by that name (`own`), remote clients use it, too, and it means the same
-    interfaces. Any other host stands for the one interface that the operator chose.
+    If the other servers know this server by that name (`own`), remote clients use it too, and it is resolved as for the
+    peer port. Any other host is an interface that the operator chose, and is used as is.
     """
     if host not in own or not is_place(host):
         return host
@@ -58,14 +58,14 @@ def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str
 
 
 def meant(host: str, others: Iterable[str]) -> Interfaces:
-    """The interfaces for `host`, given the hosts of the other servers. It may block while a name is looked up."""
+    """Return the interfaces for `host`, given the other servers' hosts. This may block on a DNS lookup."""
     if host in WILDCARDS:
         return Interfaces((ALL_INTERFACES,))
     try:
         addresses = socket_addresses(host, 0)
     except OSError as error:
         return Interfaces((ALL_INTERFACES,), f"{host} is not known here yet ({reason(error)})")
-    if all(map(_is_loopback, addresses)) and any(map(_is_elsewhere, others)):
+    if all(map(_is_loopback, addresses)) and any(map(_is_remote, others)):
         return Interfaces(
             (ALL_INTERFACES,), f"{host} is {addresses[0][1][0]} here, where servers on other machines cannot call"
         )
@@ -76,13 +76,13 @@ def meant(host: str, others: Iterable[str]) -> Interfaces:
 
 
 def _text(address: SocketAddress) -> str:
-    """The address with its zone, if it has one: a link-local address cannot be bound without it."""
+    """Format the address with its zone, if any. A link-local address cannot be bound without it."""
     host, _, *more = address[1]
     return f"{host}%{more[1]}" if more and more[1] else str(host)
 
 
-def _is_elsewhere(host: str) -> bool:
-    """Whether the host is on another machine, as far as this one can tell."""
+def _is_remote(host: str) -> bool:
+    """Return whether the host appears to be on another machine."""
     if host in WILDCARDS:
         return False
     try:

@@ -1,10 +1,10 @@
-"""An Apache ZooKeeper ensemble that this server observes.
+"""The peers of a server that observes an Apache ZooKeeper ensemble: a single link to that ensemble's leader.
 
-Of Apache's voters only the leader listens at the port for other servers, and it lets in any server that says it
-observes. So this server dials all of them, and the one that answers leads. The member hears of that as of a finished
-election, in which all voters name that leader. It then joins and learns as usual, through an `Interpreter`.
+Only ZooKeeper's leader listens on its quorum port, and it admits any server that claims to be an observer. So this
+server dials all voters, and the one that responds is the leader. The member is then fed a finished election in which
+every voter names that leader. It joins and syncs as usual, through an `Interpreter`.
 
-The ensemble does not change: this server has no vote, and is in no configuration there.
+The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
 
 from __future__ import annotations
@@ -46,20 +46,20 @@ logger = logging.getLogger(__name__)
 _BACKLOG_BYTES_MAX: Final = 16 << 20
 _VOTE_AGAIN_S: Final = 0.05
 _VOTES_MAX: Final = 100
-_NAMED_MAX: Final = 10
-_HEAL_EVERY_S: Final = 600.0
-"""A tree that would differ again and again must not fill the disk with pasts."""
+_LOGGED_PATHS_MAX: Final = 10
+_REPAIR_INTERVAL_S: Final = 600.0
+"""The least time between repairs. Each one saves a copy of the history, and those must not fill the disk."""
 
-_STEADY_S: Final = 1.0
-"""If a leader lets this server in and ends the connection sooner than this, the pauses between dials keep growing."""
+_STABLE_LINK_S: Final = 1.0
+"""The dial backoff is reset only if this server stayed in sync with a leader for this long."""
 
-_WHOLE_TREE_AGAIN_S: Final = 60.0
-"""A leader that is asked for its whole tree at every try, and in vain, would do little else."""
+_SNAPSHOT_RETRY_S: Final = 60.0
+"""The pause after an unusable snapshot. A leader that sends its whole tree on every attempt could do little else."""
 
 _NEVER_SETTLED: Final = 0
-"""A follower is sent what may never be committed."""
+"""No epoch is settled for a follower, because it receives proposals that may never be committed."""
 
-_STRANGER: Final = (
+_WRONG_ENSEMBLE_ADVICE: Final = (
     "This server's data comes from another ensemble, or that one has lost data. Nothing was changed here."
     " Name the right servers or another --data-dir, or start empty with `zkstore observe ... --new`, which moves the"
     " old data aside"
@@ -67,29 +67,29 @@ _STRANGER: Final = (
 
 
 class TakeoverHooks(Protocol):
-    """What a takeover must hear of the link to Apache's leader, and what it may demand of it.
+    """The events of the link to Apache's leader that a takeover needs, and the constraints that it imposes.
 
     Attributes:
-        goes_on: `Observed` sets it. The takeover calls it to have `heed` called although the leader has said nothing.
+        wake: set by `ApachePeers`. The takeover calls it to trigger `on_progress` while the leader is silent.
     """
 
     goes_on: Callable[[], None]
 
     def led(self, leader: str, epoch: int) -> None:
-        """This server is in step with the leader at that address."""
+        """Called when this server is in sync with the leader at that address."""
 
     def heed(self, interpreter: Interpreter) -> None:
-        """The leader has said something, or this server's disk has written something."""
+        """Called when the leader has sent something, or this server's disk has written something."""
 
     def keeps_zxid(self, epoch: int) -> int:
-        """The zxid before which a leader of that epoch must not cut this server's log; 0 if there is none."""
+        """Return the zxid before which a leader of that epoch must not truncate this server's log, or 0."""
 
     def lost(self) -> None:
-        """The link is gone."""
+        """Called when the link is lost."""
 
 
 class Observed:
-    """The `Companions` of a server that observes an Apache ensemble."""
+    """The `Peers` of a server that observes an Apache ensemble."""
 
     def __init__(
         self,
@@ -97,27 +97,27 @@ class Observed:
         checkpoints: Checkpoints,
         config: EnsembleConfig,
         *,
-        tells: Callable[[Callable[[], None]], None],
-        notes: Callable[[Settle], None],
+        dispatch: Callable[[Callable[[], None]], None],
+        record: Callable[[Settle], None],
         certificates: Certificates | None = None,
         takeover: TakeoverHooks | None = None,
     ) -> None:
-        """With a `takeover` this server follows without a vote, and may take over."""
+        """With a `takeover`, this server is a non-voting follower instead of an observer, and may take over."""
         self._takeover = takeover
         if takeover is not None:
-            takeover.goes_on = self._pass_on
+            takeover.goes_on = self._deliver
         self.serving = trio.Event()
         self.role_metrics = RoleMetrics(member.replica.now_ms)
-        self._peer_stream = PeerStream(tells)
+        self._peer_stream = PeerStream(dispatch)
         self.sources: Mapping[int, Callable[[], None]] = {self._peer_stream.descriptor: self._peer_stream.turn}
         self._member = member
         self._replica = member.replica
         self._config = config
-        self._id_there = config.server_id
+        self._observer_id = config.server_id
         self._checkpoints = checkpoints
-        self._witness = member.replica.witness = DigestCheck(member.replica, self._differ)
-        self._tells = tells
-        self._notes = notes
+        self._digest_check = member.replica.witness = DigestCheck(member.replica, self._on_digest_mismatch)
+        self._dispatch = dispatch
+        self._record = record
         self._attempts = Attempts(logger)
         self._search = LeaderSearch(config, member.replica, certificates, self._attempts.complain)
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
@@ -125,23 +125,23 @@ class Observed:
         self._link: int | None = None
         self._scope: trio.CancelScope | None = None
         self._reason = self._leader = ""
-        self._in_step_s = math.inf
+        self._in_sync_since_s = math.inf
         self._has_outgoing = trio.Event()
-        self._is_speaking = False
-        self._wants_all = False
-        self._is_bringing = False  # a whole tree has come, and is not in use yet
-        self._was_in_vain = False  # nor will it be
-        self._heal_at_s = 0.0
+        self._is_sending = False
+        self._wants_snapshot = False
+        self._is_installing = False  # A snapshot has arrived, and is not installed yet.
+        self._snapshot_failed = False  # The last snapshot could not be used.
+        self._next_repair_s = 0.0
         self._differs = False
-        self._compared_then = -1
+        self._compared_at_snapshot = -1
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: lambda effect: None,
             Dial: self._dial,
             Send: self._send,
             HangUp: self._hang_up,
             Note: lambda effect: self._attempts.tell(effect.text),
-            SendSnapshot: self._never,
-            Lead: self._never,
+            SendSnapshot: self._unexpected,
+            Lead: self._unexpected,
             Follow: self._follow,
             Look: self._look,
         }
@@ -152,10 +152,10 @@ class Observed:
 
     @property
     def has_all(self) -> bool:
-        """While this server serves as an observer, it learns what is committed, and nothing else."""
+        """True while this server serves as an observer, because observers receive only committed txns."""
         return self._takeover is None and self._replica.role.is_serving
 
-    # --- the server's life ------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Observe one leader after the other, until cancelled."""
@@ -168,24 +168,24 @@ class Observed:
                     await self._observe(link)
                 finally:
                     await trio.aclose_forcefully(link.stream)
-                if trio.current_time() - self._in_step_s > _STEADY_S:
+                if trio.current_time() - self._in_sync_since_s > _STABLE_LINK_S:
                     pause.reset()
-            if self._was_in_vain:
-                self._was_in_vain = False
+            if self._snapshot_failed:
+                self._snapshot_failed = False
                 logger.info(
-                    "the leader is asked again in %.0f s, because each try makes it send its whole tree",
-                    _WHOLE_TREE_AGAIN_S,
+                    "reconnecting to the leader in %.0f s, because each attempt makes it send a snapshot",
+                    _SNAPSHOT_RETRY_S,
                 )
-                await trio.sleep(_WHOLE_TREE_AGAIN_S)
+                await trio.sleep(_SNAPSHOT_RETRY_S)
             await trio.sleep(pause.next_s())
 
     def _new_interpreter(self) -> Interpreter:
         return Interpreter(
             self._replica,
-            self._id_there,
+            self._observer_id,
             self._fresh_id,
-            expect=self._witness.expect,
-            wants_all=self._wants_all,
+            expect=self._digest_check.expect,
+            wants_all=self._wants_snapshot,
             follows=self._takeover is not None,
             keeps_zxid=self._keeps_zxid,
         )
@@ -194,23 +194,23 @@ class Observed:
         return 0 if self._takeover is None else self._takeover.keeps_zxid(epoch)
 
     async def _observe(self, link: ApacheLink) -> None:
-        """Until the connection ends, by whichever side."""
+        """Exchange messages with the leader until either side ends the connection."""
         self._interpreter, self._link, self._reason = link.interpreter, None, "the leader closed the connection"
-        self._is_speaking = False
-        self._in_step_s = math.inf
+        self._is_sending = False
+        self._in_sync_since_s = math.inf
         self._leader = link.name
-        self._is_bringing = False
+        self._is_installing = False
         try:
             async with trio.open_nursery() as nursery:
                 self._scope = nursery.cancel_scope
-                nursery.start_soon(self._speak, link)
-                nursery.start_soon(self._name_leader, link)
+                nursery.start_soon(self._write_loop, link)
+                nursery.start_soon(self._simulate_election, link)
                 await self._peer_stream.listen(
-                    link.stream, partial(self._hear, nursery, link.interpreter), self._is_behind
+                    link.stream, partial(self._on_data, nursery, link.interpreter), self._is_behind
                 )
                 nursery.cancel_scope.cancel()
         except* (trio.BrokenResourceError, trio.ClosedResourceError) as errors:
-            self._reason = f"the connection to the leader broke ({_why(errors.exceptions[0])})"
+            self._reason = f"the connection to the leader broke ({_error_text(errors.exceptions[0])})"
         finally:
             self._interpreter, self._scope = None, None
             self._checkpoints.expect(None)
@@ -219,33 +219,33 @@ class Observed:
             self._lose_link()
 
     def _lose_link(self) -> None:
-        """Tell the member that the link is gone, unless it has hung up itself."""
+        """Notify the member that the link is gone, unless it closed the link itself."""
         if self._link is not None:
             gone, self._link = self._link, None
-            self._tells(partial(self._member.broke, gone))
+            self._dispatch(partial(self._member.broke, gone))
         if self._takeover is not None:
             self._takeover.lost()
 
     def _end(self, reason: str) -> None:
-        """The connection must not go on."""
+        """Close the connection to the leader."""
         self._reason = reason
         if self._scope is not None:
             self._scope.cancel()
 
     def _fail(self, error: ProtocolError) -> None:
-        """What the leader says does not fit what is here."""
+        """Handle a message from the leader that conflicts with this server's state."""
         if isinstance(error, StrangerError):
-            self._attempts.complain(f"{self._leader}: {error}. {_STRANGER}")
-            self._end("")  # Said once is enough, however often it is tried.
+            self._attempts.complain(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
+            self._end("")  # No reason, so that it is not logged again on every attempt.
             return
         self._end(str(error))
         if isinstance(error, TakenNumberError) and self._interpreter is not None:
-            self._id_there = another_id(self._interpreter.members)
+            self._observer_id = another_id(self._interpreter.members)
         elif not isinstance(error, DoubtfulLeaderError):
-            self._wants_all = True
+            self._wants_snapshot = True
 
-    async def _name_leader(self, link: ApacheLink) -> None:
-        """Vote for all servers there, until the member turns to their leader; it may have to wait for its disk."""
+    async def _simulate_election(self, link: ApacheLink) -> None:
+        """Feed the member votes from all voters until it dials their leader. It may be waiting for its disk."""
         epoch, promised = link.interpreter.epoch, self._member.peer.promised_epoch
         if epoch < promised:
             self._fail(StrangerError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
@@ -255,52 +255,52 @@ class Observed:
             for voter in sorted(voters):
                 state = LEADING if voter == link.server_id else FOLLOWING
                 vote = Vote(VOTE, voter, state, number, link.server_id, epoch, 0, 0)
-                self._tells(partial(self._member.heard, vote))
+                self._dispatch(partial(self._member.heard, vote))
             if self._link is not None:
                 return
             await trio.sleep(_VOTE_AGAIN_S)
         self._end("this server was not ready to observe it")
 
-    async def _speak(self, link: ApacheLink) -> None:
+    async def _write_loop(self, link: ApacheLink) -> None:
         while True:
             if not link.interpreter.to_leader:
                 self._has_outgoing = trio.Event()
                 await self._has_outgoing.wait()
             outgoing, link.interpreter.to_leader = link.interpreter.to_leader, []
-            self._is_speaking = True
+            self._is_sending = True
             await link.stream.send_all(b"".join(outgoing))
-            self._is_speaking = False
+            self._is_sending = False
 
     def tick(self) -> None:
-        """Nothing is due: the link has its own timers."""
+        """Do nothing: the link has its own timers."""
 
     async def resign(self) -> None:
         """No server depends on an observer, so there is nothing to hand over."""
-        self._reason = "this server stops"
+        self._reason = "this server is shutting down"
 
     def close(self) -> None:
         self._peer_stream.close()
 
-    # --- between the member and its leader ----------------------------------------------------------
+    # --- between the member and its leader --------------------------------------------------------
 
-    def _hear(self, nursery: trio.Nursery, interpreter: Interpreter, data: bytes) -> None:
+    def _on_data(self, nursery: trio.Nursery, interpreter: Interpreter, data: bytes) -> None:
         try:
             interpreter.feed(data)
         except ProtocolError as error:
             self._fail(error)
-        self._pass_on()
+        self._deliver()
         if self._differs:
-            self._heal()
+            self._repair()
         arriving, interpreter.arriving = interpreter.arriving, None
         if arriving is not None:
-            nursery.start_soon(self._bring, arriving)
+            nursery.start_soon(self._install_snapshot, arriving)
 
     def _is_behind(self) -> bool:
-        """Whether this server's disk has enough to do."""
+        """Return whether this server's disk has too large a backlog to read more."""
         return self._member.peer.backlog_bytes > _BACKLOG_BYTES_MAX
 
-    def _pass_on(self) -> None:
-        """What the leader has said, to the member; what the member answers comes by `_send`."""
+    def _deliver(self) -> None:
+        """Deliver the leader's messages to the member. The member's replies come back through `_send`."""
         interpreter = self._interpreter
         if interpreter is None:
             return
@@ -308,14 +308,14 @@ class Observed:
             self._member.received(self._link, interpreter.to_learner.popleft())
         if self._takeover is not None:
             self._takeover.heed(interpreter)
-        self._say()
+        self._flush()
 
-    def _say(self) -> None:
-        """What is for the leader leaves at once, as far as the system takes it; `_speak` has the rest."""
+    def _flush(self) -> None:
+        """Send as much output as the socket accepts right now. `_write_loop` sends the rest."""
         interpreter = self._interpreter
         if interpreter is None or not interpreter.to_leader:
             return
-        if not self._is_speaking:
+        if not self._is_sending:
             outgoing = b"".join(interpreter.to_leader)
             rest = outgoing[self._peer_stream.say(outgoing) :]
             interpreter.to_leader = [rest] if rest else []
@@ -335,55 +335,56 @@ class Observed:
                 self._interpreter.take(effect.message)
             except ProtocolError as error:
                 self._fail(error)
-            self._pass_on()
+            self._deliver()
 
     def _hang_up(self, effect: HangUp) -> None:
         if effect.link == self._link:
             self._link = None
-            self._was_in_vain = self._is_bringing and not self._member.peer.takes_part  # for its disk is full
+            # The member hung up because its disk is full.
+            self._snapshot_failed = self._is_installing and not self._member.peer.takes_part
             self._end(effect.reason)
 
-    def _never(self, effect: object) -> None:
+    def _unexpected(self, effect: object) -> None:
         raise AssertionError(f"an observer was asked for {effect!r:.80}")
 
-    async def _bring(self, arriving: Arriving) -> None:
-        """A whole tree has come: to the disk with it, while the leader is answered."""
+    async def _install_snapshot(self, arriving: Arriving) -> None:
+        """Convert and install a snapshot from the leader, while the link keeps running."""
         in_thread = trio.to_thread.run_sync
-        self._is_bringing = True
+        self._is_installing = True
         try:
-            is_known = self.serving.is_set()  # by this very process
+            is_known = self.serving.is_set()  # This process has already synced with the ensemble.
             await in_thread(partial(refuse_stranger, self._replica.tree, arriving, is_known=is_known))
-            arrival = await in_thread(_converted, arriving)
-            await self._keep_past()
+            arrival = await in_thread(_convert_snapshot, arriving)
+            await self._save_history()
         except PeerMessageError as error:
-            self._was_in_vain = True
+            self._snapshot_failed = True
             self._attempts.complain(f"{self._leader}: {error}")
             self._end("its tree cannot be used")
             return
         except ProtocolError as error:
-            self._was_in_vain = True
+            self._snapshot_failed = True
             self._fail(error)
             return
         except StorageError as error:
-            self._was_in_vain = True
-            text = "the leader sends its whole tree, and the history so far cannot be saved first"
+            self._snapshot_failed = True
+            text = "the leader sent a snapshot, but the existing history cannot be saved first"
             self._attempts.complain(f"{text}. {error}")
-            self._end("the history so far cannot be saved")
+            self._end("the existing history cannot be saved")
             return
-        self._witness.arrives(arriving.zxid, arriving.tree.wrapped_digest)
+        self._digest_check.arrives(arriving.zxid, arriving.tree.wrapped_digest)
         if self._differs:
             self._differs = False
-            await in_thread(self._tell_differing, arrival)
-            self._compared_then = self._replica.figures.digests_compared
+            await in_thread(self._log_differences, arrival)
+            self._compared_at_snapshot = self._replica.figures.digests_compared
         self._checkpoints.expect(arrival.tree)
         if self._link is not None:
             member, link = self._member, self._link
-            self._tells(partial(member.received, link, arrival.begin))
-            self._tells(partial(member.brought, link, arrival.slices))
-            self._tells(partial(member.received, link, arrival.end))
+            self._dispatch(partial(member.received, link, arrival.begin))
+            self._dispatch(partial(member.brought, link, arrival.slices))
+            self._dispatch(partial(member.received, link, arrival.end))
 
-    async def _keep_past(self) -> None:
-        """What is here is no beginning of what comes: it stays as a data directory of its own. Raises StorageError."""
+    async def _save_history(self) -> None:
+        """Save the history in a separate directory, since the snapshot will not continue it. Raises StorageError."""
         tree = self._replica.tree
         if not counter_of(tree.zxid) and not holds_something(tree):
             return  # Nothing was written yet.
@@ -395,18 +396,18 @@ class Observed:
             kept,
         )
 
-    # --- what this server is among them -----------------------------------------------------------
+    # --- role changes and digest mismatches -------------------------------------------------------
 
     def _follow(self, effect: Follow) -> None:
         how = "observes" if self._takeover is None else "follows, without a vote,"
         logger.info("this server %s %s, which leads epoch %d; clients are served", how, self._leader, effect.epoch)
         self._attempts.succeeded()
-        self._in_step_s = trio.current_time()
+        self._in_sync_since_s = trio.current_time()
         if self._takeover is not None:
             self._takeover.led(self._leader, effect.epoch)
-        self._is_bringing = False
-        self._wants_all &= self._differs  # which may have been found on the way to here
-        self._notes(Settle(effect.epoch if self._takeover is None else _NEVER_SETTLED))
+        self._is_installing = False
+        self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
+        self._record(Settle(effect.epoch if self._takeover is None else _NEVER_SETTLED))
         self.role_metrics.serves(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
 
@@ -414,48 +415,49 @@ class Observed:
         self._attempts.tell(f"no clients are served until there is a leader: {effect.reason}")
         self.role_metrics.looks(self._replica.now_ms)
 
-    def send(self, asked_of_disk: Sequence[Task]) -> None:
-        self._say()
+    def send(self, disk_tasks: Sequence[Task]) -> None:
+        self._flush()
 
-    def _tell_differing(self, arrival: Arrival) -> None:
-        """The leader's tree has come: it says what is wrong here."""
+    def _log_differences(self, arrival: Arrival) -> None:
+        """Log which znodes differ from the leader's snapshot."""
         paths = arrival.differing(self._replica.tree.records)
         logger.error(
             "%d znodes differed from the leader's, and were repaired: %s",
             len(paths),
-            " ".join(path.decode(errors="replace") for path in paths[:_NAMED_MAX]),
+            " ".join(path.decode(errors="replace") for path in paths[:_LOGGED_PATHS_MAX]),
         )
 
-    def _differ(self, difference: Difference) -> None:
+    def _on_digest_mismatch(self, difference: Difference) -> None:
         zxid, txn = difference
-        if self._replica.figures.digests_compared == self._compared_then + 1:  # since that one's own tree has come
+        # This is the first comparison since the leader's own snapshot arrived.
+        if self._replica.figures.digests_compared == self._compared_at_snapshot + 1:
             logger.error("the digest that the leader sends with txn %#x does not match the leader's own tree", zxid)
             return
         self._differs = True
-        logger.error("this server's tree differs from the leader's since txn %#x (%s)", zxid, _what(txn))
-        self._heal()
+        logger.error("this server's tree differs from the leader's since txn %#x (%s)", zxid, _describe_paths(txn))
+        self._repair()
 
-    def _heal(self) -> None:
-        """Fetch the whole tree again. If the last repair was too recent, this one waits and is not forgotten."""
-        if not self._wants_all and trio.current_time() >= self._heal_at_s:
-            self._heal_at_s = trio.current_time() + _HEAL_EVERY_S
-            self._wants_all = True
+    def _repair(self) -> None:
+        """Fetch a new snapshot. If the last repair was too recent, a later call does it."""
+        if not self._wants_snapshot and trio.current_time() >= self._next_repair_s:
+            self._next_repair_s = trio.current_time() + _REPAIR_INTERVAL_S
+            self._wants_snapshot = True
             self._end("the trees differ, so this server fetches the leader's whole tree again")
 
 
-def _converted(arriving: Arriving) -> Arrival:
-    """Raises PeerMessageError for a tree that could not be served, such as old faults of ZooKeeper's have left."""
+def _convert_snapshot(arriving: Arriving) -> Arrival:
+    """Convert a snapshot. Raises PeerMessageError if it is inconsistent, as old ZooKeeper bugs can leave it."""
     try:
         return Arrival(arriving)
     except DamageError as error:
         raise PeerMessageError(f"the leader's tree cannot be used: {error}") from error
 
 
-def _why(error: BaseException) -> str:
+def _error_text(error: BaseException) -> str:
     return break_reason(error) if isinstance(error, trio.BrokenResourceError) else str(error)
 
 
-def _what(txn: Txn) -> str:
-    """The paths that a txn changes, for a message."""
+def _describe_paths(txn: Txn) -> str:
+    """Describe the paths that a txn changes, for a log message."""
     paths = [path.decode(errors="replace") for path in paths_of(txn)]
     return ", ".join(paths[:3]) + (f" and {len(paths) - 3} more" if len(paths) > 3 else "") or "no path"

@@ -1,4 +1,4 @@
-"""Counts a member's elections and roles for the four-letter words and metrics. No decision depends on it."""
+"""Metrics on a member's elections and roles, for the four-letter words and `/metrics`. No decision depends on them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from zkstore.summary import Summary
 
 
 class RoleMetrics:
-    """Counters since start or `reset`; times are of the monotonic clock, in ms. The server's host reports to it.
+    """Counters since startup or `reset`. Times are from the monotonic clock, in ms.
 
     Attributes:
-        election_ms: from the moment the server began to look for a leader until it led or followed.
-        joins_ms: the same, for elections that made it a follower, and for those that made it an observer.
-        proposal_bytes: sizes of the segments that were proposed, as (last, least, most); -1 where there was none.
+        election_ms: from when the server started looking for a leader until it led or followed.
+        joins_ms: the same, separately for elections that made it a follower and an observer.
+        proposal_bytes: the (last, min, max) size of proposed segments; -1 before the first.
     """
 
     def __init__(self, now_ms: int) -> None:
@@ -24,14 +24,14 @@ class RoleMetrics:
         self.snapshots_sent = 0
 
     def looks(self, now_ms: int) -> None:
-        """The server looks for a leader; a role that it had has ended."""
+        """Record that the server has lost its role and is looking for a leader."""
         self._leading_since_ms = None
         if self._looking_since_ms is None:
             self._looking_since_ms = now_ms
             self.looking_count += 1
 
     def serves(self, now_ms: int, *, leads: bool, votes: bool = True) -> None:
-        """The server has a role."""
+        """Record that the server now leads, follows or observes."""
         if self._looking_since_ms is not None:
             looked_ms = now_ms - self._looking_since_ms
             self.election_ms.add(looked_ms)
@@ -41,20 +41,20 @@ class RoleMetrics:
         self._leading_since_ms = now_ms if leads else None
 
     def proposed(self, size: int) -> None:
-        """A segment of so many bytes was proposed."""
+        """Record a proposed segment of `size` bytes."""
         _, least, most = self.proposal_bytes
         self.proposal_bytes = size, size if least < 0 else min(least, size), max(most, size)
 
     def snapshot_sent(self) -> None:
-        """A learner was so far behind that it got the whole tree."""
+        """Record that a learner was sent a snapshot."""
         self.snapshots_sent += 1
 
     def leading_ms(self, now_ms: int) -> int | None:
-        """How long the server has been the leader; None if it is not."""
+        """Return how long the server has been the leader, or None if it is not."""
         return None if self._leading_since_ms is None else now_ms - self._leading_since_ms
 
     def reset(self) -> None:
-        """Start the counters again, as the word srst asks."""
+        """Reset the counters, for the four-letter word srst."""
         for summary in (self.election_ms, *self.joins_ms.values()):
             summary.reset()
         self.proposal_bytes = (-1, -1, -1)

@@ -1,4 +1,4 @@
-"""Keeps a server's links in line with the members: which servers it dials, how it greets them, where it listens."""
+"""Applies membership changes to a server's links: whom it dials, its handshake, and where it listens."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ logger = logging.getLogger(__name__)
 
 
 class Roster:
-    """Keeps a server's links as its peer's configuration wants them; `follow` it once in a while.
+    """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
 
-    `moves_clients` gets this server's line before and after a change of its client addresses. `overrules` gets the
-    `members_crc` of its server lines once they no longer count. `agreed` gets the members that count then, as this
-    server's files should name them.
+    `on_client_move` is called with this server's old and new line when its client addresses change. `on_lines_outdated`
+    is called with the `members_crc` of its server lines once they no longer apply. From then on, `on_members` is called
+    with the members in effect, in the form that this server's files should have.
     """
 
     def __init__(
@@ -30,28 +30,28 @@ class Roster:
         peer: Peer,
         links: PeerLinks,
         config: EnsembleConfig,
-        moves_clients: Callable[[Member, Member], None],
-        overrules: Callable[[int], None],
-        agreed: Callable[[Membership], None],
+        on_client_move: Callable[[Member, Member], None],
+        on_lines_outdated: Callable[[int], None],
+        on_members: Callable[[Membership], None],
     ) -> None:
         self._peer = peer
         self._links = links
         self._config = config
-        self._moves_clients = moves_clients
-        self._overrules = overrules
-        self._agreed = agreed
+        self._on_client_move = on_client_move
+        self._on_lines_outdated = on_lines_outdated
+        self._on_members = on_members
         self._memberships: tuple[Membership | None, ...] = ()
-        self._lines_count = peer.wanted is not None
-        self._line: Member | None = None  # the last one that this server had
+        self._lines_apply = peer.wanted is not None
+        self._line: Member | None = None  # The last line that this server had.
         self._is_member = True
-        self._was_agreed = False  # that it is a member, and not only said by its own lines
+        self._was_agreed = False  # Whether a committed configuration lists it, and not just its own server lines.
         if config.is_lost:
             links.greeting.learn_line = self._learn_own_line
 
     def follow(self) -> None:
-        """Dial the servers that belong to the ensemble now, or will if the change that is under way is agreed on."""
+        """Dial the servers in the current configuration, and those in a pending one."""
         peer, greeting = self._peer, self._links.greeting
-        # An id of before the first epoch was adopted may come from a leader that got nowhere; it must keep nobody out.
+        # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
             greeting.ensemble_id = peer.ensemble_id
         peer.elders = self._links.elders
@@ -59,18 +59,18 @@ class Roster:
         if memberships == self._memberships or peer.is_in_history:
             return
         self._memberships = memberships
-        if self._lines_count and peer.wanted is None:
-            self._lines_count = False
-            self._overrules(self._config.membership.members_crc)
+        if self._lines_apply and peer.wanted is None:
+            self._lines_apply = False
+            self._on_lines_outdated(self._config.membership.members_crc)
         if peer.config.version and peer.wanted is None:
-            self._agreed(self._for_own_files(peer.config))
-        self._links.set_members(self._with_places(peer.addresses))
+            self._on_members(self._for_own_files(peer.config))
+        self._links.set_members(self._with_dialable_hosts(peer.addresses))
         greeting.ensemble_version = peer.demanded_version
         greeting.lines = self._lines(*memberships)
         if self._config.server_id in peer.config.by_id:
             self._is_member, self._was_agreed = True, peer.config.version > 0
         else:
-            self._left()
+            self._on_not_member()
         now = peer.own_line
         if now is not None:
             greeting.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
@@ -79,18 +79,18 @@ class Roster:
                 self._move(before, now)
 
     def _for_own_files(self, members: Membership) -> Membership:
-        """The members for this server's files. If it cannot know its own address, its line stays as written."""
+        """Return the members for this server's files. If it cannot know its own address, its line stays as written."""
         config = self._config
         return with_addresses(members, config.server_id, config.me.addresses) if config.is_lost else members
 
     def _learn_own_line(self, line: str) -> None:
-        """Another server has said where it finds this one."""
+        """Record the address at which another server says that it reaches this one."""
         addresses = addresses_in(line)
         if addresses:
             self._peer.found_at(addresses)
 
-    def _with_places(self, addresses: Addresses) -> Addresses:
-        """Where the others are by this server's own lines, if what was agreed on is no place for others."""
+    def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
+        """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""
         configured = {line.server_id: line for line in self._config.others if names_place(line)}
         return {
             server_id: (
@@ -102,20 +102,20 @@ class Roster:
         }
 
     def _lines(self, *memberships: Membership | None) -> dict[int, tuple[PeerAddress, ...]]:
-        """Where servers are by the last of these that names them."""
+        """Return each server's addresses from the last of these memberships that lists it."""
         return {server_id: line.addresses for each in memberships if each for server_id, line in each.by_id.items()}
 
-    def _left(self) -> None:
+    def _on_not_member(self) -> None:
         if self._is_member and self._line is not None:
             logger.warning(
-                "this server is no member of the ensemble %s. It goes on as one that only learns and does not "
-                "count, until it is stopped or added%s",
+                "this server is not a member of the ensemble %s. It continues as a non-voting "
+                "learner until it is stopped or added%s",
                 *(("any more", " again") if self._was_agreed else ("yet", "")),
             )
         self._is_member = False
 
     def _move(self, before: Member, now: Member) -> None:
-        """This server's own line may have changed."""
+        """Move the peer port and the client ports, if this server's line has changed."""
         where = self._config.listen_addresses(now)
         if self._config.listen_addresses(before) != where:
             text = " and ".join(f"{host}:{port}" for host, port in where)
@@ -126,4 +126,4 @@ class Roster:
             else:
                 logger.info("this server now listens for other servers at %s", text)
         if (before.client, before.secure_client) != (now.client, now.secure_client):
-            self._moves_clients(before, now)
+            self._on_client_move(before, now)

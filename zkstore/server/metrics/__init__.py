@@ -1,8 +1,8 @@
-"""A server's metrics. To learn where one comes from, look its name up in `table`.
+"""A server's metrics. To find the source of a metric, look up its name in `table`.
 
     table      one row for each metric, with the function that reads its value
-    metric     what a row holds, and the `Scrape` that its function is given
-    reading    the table's values in three shapes: for Prometheus, for mntr and for the page
+    metric     the type of a row, and the `Scrape` that its function receives
+    reading    the table's values in three formats: for Prometheus, for mntr and for the web UI
 
-A server starts without this package: it is imported for the first request that needs it.
+This package is imported by the first request that needs it, not at startup.
 """

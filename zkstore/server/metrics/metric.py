@@ -1,4 +1,4 @@
-"""A row of the table of metrics, and what its function reads."""
+"""`Metric`, one row of the metrics table, and `Scrape`, from which a row reads its value."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ SUMMARY: Final = "summary"
 
 
 class Scrape:
-    """A server's view at one moment, whatever the server's state. What several rows need is worked out once.
+    """A server's state at one point in time, in any role. Values that several metrics need are computed once.
 
-    The counters go on changing, so read a scrape in the turn of the loop in which it was made.
+    The counters keep changing, so read a scrape in the same loop iteration that created it.
 
     Attributes:
         roles: None on a standalone server.
         ensemble: None on a standalone server, and on a member without a leader.
-        leads: whether writes are decided here, as they are on a standalone server.
+        leads: whether this server orders writes, as a leader or a standalone server.
     """
 
     def __init__(self, view: ServerView) -> None:
@@ -46,7 +46,7 @@ class Scrape:
 
     @property
     def led(self) -> EnsembleFigures | None:
-        """The ensemble, if this server is its leader."""
+        """The ensemble's stats if this server is its leader, else None."""
         ensemble = self.ensemble
         return ensemble if ensemble is not None and ensemble.leader_id == ensemble.server_id else None
 
@@ -62,32 +62,32 @@ class Scrape:
 
     @cached_property
     def operation_counts(self) -> Mapping[int, int]:
-        """Requests by opcode."""
+        """The number of requests by opcode."""
         return self.requests.operation_counts()
 
     @cached_property
     def broken(self) -> list[str]:
-        """The entries that broken invariants left in the data directory; each name ends with its invariant."""
+        """The names of the crash dumps in the data directory. Each name ends with the broken invariant."""
         return [path.name for path in self.config.data_dir.glob(f"{BROKEN_PREFIX}*")]
 
 
 Value: TypeAlias = "int | float | Summary"
 Source: TypeAlias = "Callable[[Scrape], Value | Mapping[str, Value] | None]"
-"""Gives None if the server has no such thing just now. A metric with a label has one value for each of the label's."""
+"""Reads a metric's value, or returns None if it does not apply now. A labelled metric returns a value per label."""
 
 
 class Metric(NamedTuple):
-    """One row of the table.
+    """One row of the metrics table.
 
     Attributes:
-        meaning: the text in `/metrics` and in the manual. If the value is always 0, it says why.
-        divisor: turns the source's unit into the unit in the name.
-        otherwise: gives the value if `source` gives None, for dashboards that expect the series from every server.
-        place: mntr begins with the rows that have a place and a value from `source`, sorted by place. The other rows
-            follow in the table's order.
-        percentiles: mntr shows percentiles of this summary, as ZooKeeper's does.
-        aliases: further names in `/metrics`, which JMX exporters make of the beans of ZooKeeper's Java server. Those
-            with `cp_` come from Confluent's Helm chart.
+        meaning: the help text in `/metrics` and in the manual. If the value is always 0, it says why.
+        divisor: converts the source's unit to the unit in the name.
+        fallback: gives the value if `source` returns None, for dashboards that expect the series from every server.
+        place: the position in mntr, which starts with the rows that have a place and a value from `source`. The other
+            rows follow in the table's order.
+        percentiles: mntr shows percentiles of this summary, as ZooKeeper does.
+        aliases: additional names in `/metrics`, which JMX exporters derive from ZooKeeper's MBeans. Those with `cp_`
+            come from Confluent's Helm chart.
     """
 
     name: str
@@ -108,21 +108,21 @@ class Metric(NamedTuple):
 
     @property
     def names_znodes(self) -> bool:
-        """Whether its label holds names of znodes, which not every caller may see."""
+        """Whether its label contains znode names, which not every caller may see."""
         return self.name.endswith("_per_namespace")
 
 
 def absent(kind: str, reason: str, *names: str, percentiles: bool = False) -> list[Metric]:
-    """Rows for what zkstore does not have, so that a dashboard draws a line at 0 instead of an empty panel."""
+    """Return constant rows for metrics that zkstore lacks, so that a dashboard shows 0 instead of an empty panel."""
     source = empty_summary if kind == SUMMARY else zero
     return [Metric(name, kind, f"always 0: {reason}", source, percentiles=percentiles) for name in names]
 
 
 def zero(_: Scrape) -> Value:
-    """The source of a gauge or counter that has nothing to count."""
+    """Return 0, for a gauge or counter that has nothing to count."""
     return 0
 
 
 def empty_summary(_: Scrape) -> Value:
-    """The source of a summary that has nothing to measure."""
+    """Return an empty summary, for a metric that has nothing to measure."""
     return Summary()

@@ -1,6 +1,6 @@
-"""The table's values at one moment: for Prometheus, for mntr and the command monitor, and for the page.
+"""Reads the metrics table: for Prometheus, for mntr and the `monitor` command, and for the web UI.
 
-All of this runs in the server's loop, so it has to be quick. Prometheus' text is made later, in a thread.
+This code runs in the server's event loop, so it must be fast. The text for Prometheus is rendered later, in a thread.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _PEER_STATES: Final = {"leader": "leading", "follower": "following", "observer":
 
 
 class Distribution(NamedTuple):
-    """A summary at one moment; `quantiles` are those of `summary.QUANTILES`."""
+    """A copy of a summary's values. `quantiles` correspond to `summary.QUANTILES`."""
 
     times: int
     sum: float
@@ -34,14 +34,14 @@ class Distribution(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """One metric's values at one moment, by the label's value; the key is "" if it has no label."""
+    """A copy of one metric's values, keyed by label value. The key is "" if the metric has no label."""
 
     metric: Metric
     values: Mapping[str, int | float | Distribution]
 
 
 def for_prometheus(view: ServerView) -> list[Reading]:
-    """Copies of the values, which another thread may read. `ALWAYS_ZERO` is left out."""
+    """Return copies of the values, which another thread may read. `ALWAYS_ZERO` is omitted."""
     server = Scrape(view)
     return [
         Reading(metric, {key: _copy(metric, each, server.now_ms) for key, each in values.items()})
@@ -50,7 +50,7 @@ def for_prometheus(view: ServerView) -> list[Reading]:
 
 
 def for_mntr(view: ServerView) -> dict[str, str | int | float]:
-    """All figures by their names without `zk_`. Those that name znodes are left out, because anybody may ask."""
+    """Return all metrics by name, without the `zk_` prefix. Those that name znodes are omitted: mntr is public."""
     server = Scrape(view)
     mode = server.overview.mode
     figures: dict[str, str | int | float] = {"version": ZOOKEEPER_VERSION, "server_state": mode}
@@ -58,7 +58,7 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
         figures["peer_state"] = f"{_PEER_STATES[mode]} - broadcast"
         if mode == "observer":
             figures["observer_master_id"] = server.ensemble.leader_id
-    for name, number in _placed(server, 1):
+    for name, number in _placed_lines(server, 1):
         figures.setdefault(name, number)
     for metric, values in measured(server, (metric for metric in _ALL if not metric.names_znodes)):
         for name, number in _lines(metric, values, server.now_ms):
@@ -67,12 +67,12 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
 
 
 def for_page(view: ServerView) -> dict[str, int | float]:
-    """The figures that the page gets, by the names that they have in mntr."""
-    return dict(_placed(Scrape(view), FIRST_PLACE_ON_PAGE))
+    """Return the metrics for the web UI, under their mntr names."""
+    return dict(_placed_lines(Scrape(view), FIRST_PLACE_ON_PAGE))
 
 
 def measured(server: Scrape, metrics: Iterable[Metric] = _ALL) -> Iterator[tuple[Metric, Mapping[str, Value]]]:
-    """Each metric that the server has just now, with its values by label. Summaries are not copied."""
+    """Yield each metric that currently has a value, with its values by label. Summaries are not copied."""
     for metric in metrics:
         values = _values(metric.source, server)
         if values is None and metric.otherwise is not None:
@@ -93,14 +93,14 @@ def _copy(metric: Metric, value: Value, now_ms: int) -> int | float | Distributi
     return value
 
 
-def _placed(server: Scrape, first_place: int) -> Iterator[tuple[str, int | float]]:
+def _placed_lines(server: Scrape, first_place: int) -> Iterator[tuple[str, int | float]]:
     for metric in _PLACED:
         if metric.place >= first_place:
             yield from _lines(metric, _values(metric.source, server) or {}, server.now_ms)
 
 
 def _lines(metric: Metric, values: Mapping[str, Value], now_ms: int) -> Iterator[tuple[str, int | float]]:
-    """ZooKeeper puts a label's value before the name, and spreads a summary over five or nine lines."""
+    """Yield a metric's mntr lines. As in ZooKeeper, a label is a prefix, and a summary takes five or nine lines."""
     for key, value in values.items():
         name = f"{key}_{metric.name}" if key else metric.name
         if not isinstance(value, Summary):

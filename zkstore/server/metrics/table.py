@@ -1,7 +1,7 @@
-"""Every metric of a server: its name, type and meaning, and the function that reads its value.
+"""The table of all server metrics: name, type, help text, and the function that reads the value.
 
-`/metrics`, the word mntr, the command monitor, the page and the manual all read this table. To add a metric, add a row
-to a section; it needs no `place`. Names, types and labels are ZooKeeper's, apart from the section of zkstore's own.
+`/metrics`, mntr, the `monitor` command, the web UI and the manual all read this table. To add a metric, add a row to a
+section; it needs no `place`. Names, types and labels are ZooKeeper's, except in the section of zkstore's own metrics.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from zkstore.summary import Summary
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.versions import SPOKEN_BEFORE
 
-_DIGEST_MASK: Final = (1 << 48) - 1  # A float holds 48 bits exactly, and they do not agree by chance.
+_DIGEST_MASK: Final = (1 << 48) - 1  # A float represents 48 bits exactly, and that is enough to rule out collisions.
 
 _STAGES: Final = "requests do not queue between stages"
 _WATCHERS: Final = "the watches of a closed connection are removed at once"
@@ -44,7 +44,7 @@ def _operations(name: str, *opcodes: Opcode) -> Metric:
 
 
 def _transfers(name: str, meaning: str) -> Metric:
-    """The HTTP commands count their failures under the metric's name."""
+    """Return a counter of failed or rejected HTTP transfers. The commands count them under the metric's name."""
     return Metric(name, COUNTER, meaning, lambda server: server.view.transfers[name])
 
 
@@ -69,7 +69,7 @@ def _zero_if_leading(server: Scrape) -> Value | None:
 
 
 def _proposed(which: Callable[[Summary, int], Value]) -> Source:
-    """A size of this leader's proposals; -1 before the first one."""
+    """Return a source for one of this leader's proposal sizes, which is -1 before the first proposal."""
 
     def source(server: Scrape) -> Value | None:
         groups = server.requests.group_bytes
@@ -101,7 +101,7 @@ def _acks(server: Scrape) -> Mapping[str, Value]:
 
 
 def _lags(server: Scrape) -> Mapping[str, Value]:
-    """The txns of this epoch that each learner has not acknowledged."""
+    """Return how many txns of this epoch each learner has not acknowledged."""
     led = server.led
     return {} if led is None else {str(learner.server_id): led.lag_of(learner) for learner in led.learners}
 
@@ -144,13 +144,13 @@ _OWN: Final = (
     Metric("zkstore_history_seconds", GAUGE, "how far back the history goes", _history_seconds),
     Metric("zkstore_stall_seconds", SUMMARY, "how late the server's event loop ran; sampled ten times a second",
            lambda server: server.view.stalls_ms, divisor=1000),
-    Metric("zkstore_fsync_seconds", SUMMARY, "time to get a group of writes onto the disk",
+    Metric("zkstore_fsync_seconds", SUMMARY, "time to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, divisor=1000),
-    Metric("zkstore_group_txns", SUMMARY, "txns in a group that goes to the disk together",
+    Metric("zkstore_group_txns", SUMMARY, "txns per group commit",
            lambda server: server.requests.groups),
     Metric("zkstore_ensemble_version", GAUGE, "the protocol version between servers; see zkstore manual upgrade",
            lambda server: server.member.members.ensemble_version),
-    Metric("zkstore_can_go_back", GAUGE, "1 if you can still go back to the previous release", _can_go_back),
+    Metric("zkstore_can_go_back", GAUGE, "1 if the ensemble can still be downgraded", _can_go_back),
     Metric("zkstore_extension", GAUGE, f"1 for the state of the C extension: {', '.join(quick.ExtensionState)}",
            lambda server: {quick.state(is_wanted=server.config.compiled).value: 1}, label="state"),
 )
@@ -159,9 +159,9 @@ _CONNECTIONS: Final = (
     Metric("num_alive_connections", GAUGE, "open client connections",
            lambda server: server.overview.connections, place=6,
            aliases=("zookeeper_numaliveconnections", "cp_zookeeper_numaliveconnections")),
-    Metric("global_sessions", GAUGE, "sessions that all servers know",
+    Metric("global_sessions", GAUGE, "global sessions, which all servers know",
            lambda server: len(server.tree.sessions), place=28),
-    Metric("local_sessions", GAUGE, "sessions that only this server knows",
+    Metric("local_sessions", GAUGE, "local sessions, which only this server knows",
            lambda server: len(server.replica.local), place=29),
     Metric("connection_request_count", COUNTER, "requests to open or resume a session",
            lambda server: server.requests.connections_asked),
@@ -201,29 +201,29 @@ _CONNECTIONS: Final = (
 )
 
 _REQUESTS: Final = (
-    Metric("outstanding_requests", GAUGE, "requests received and not yet answered",
+    Metric("outstanding_requests", GAUGE, "requests that are waiting for their reply",
            lambda server: server.overview.outstanding, place=7,
            aliases=("zookeeper_outstandingrequests", "cp_zookeeper_outstandingrequests")),
     Metric("packets_received", GAUGE, "requests, since the start or srst",
            lambda server: server.overview.received, place=4, aliases=("zookeeper_packetsreceived",)),
-    Metric("packets_sent", GAUGE, "answers and events, since the start or srst",
+    Metric("packets_sent", GAUGE, "replies and watch events, since the start or srst",
            lambda server: server.overview.sent, place=5, aliases=("zookeeper_packetssent",)),
-    Metric("avg_latency", GAUGE, "average ms to an answer, since the start or srst",
+    Metric("avg_latency", GAUGE, "average request latency in ms, since the start or srst",
            lambda server: server.overview.latency_avg_ms, place=1,
            aliases=("zookeeper_avgrequestlatency", "cp_zookeeper_avgrequestlatency")),
-    Metric("min_latency", GAUGE, "fewest ms to an answer, since the start or srst",
+    Metric("min_latency", GAUGE, "lowest request latency in ms, since the start or srst",
            lambda server: server.overview.latency_min_ms, place=3,
            aliases=("zookeeper_minrequestlatency", "cp_zookeeper_minrequestlatency")),
-    Metric("max_latency", GAUGE, "most ms to an answer, since the start or srst",
+    Metric("max_latency", GAUGE, "highest request latency in ms, since the start or srst",
            lambda server: server.overview.latency_max_ms, place=2,
            aliases=("zookeeper_maxrequestlatency", "cp_zookeeper_maxrequestlatency")),
-    Metric("readlatency", SUMMARY, "ms from a read's arrival to its answer",
+    Metric("readlatency", SUMMARY, "ms from a read's arrival to its reply",
            lambda server: server.traffic.reads_ms, percentiles=True),
-    Metric("updatelatency", SUMMARY, "ms from a write's arrival to its answer",
+    Metric("updatelatency", SUMMARY, "ms from a write's arrival to its reply",
            lambda server: server.requests.updates_ms, percentiles=True),
     Metric("bytes_received_count", COUNTER, "bytes of requests, estimated from twenty samples a second",
            lambda server: server.traffic.received_bytes),
-    Metric("response_bytes", COUNTER, "bytes of answers to reads, estimated from samples",
+    Metric("response_bytes", COUNTER, "bytes of replies to reads, estimated from samples",
            lambda server: server.traffic.answered_bytes),
     Metric("last_client_response_size", GAUGE,
            "bytes sent to a client at once in the last sample; -1 before the first",
@@ -312,7 +312,7 @@ _TREE: Final = (
 )
 
 _DISK: Final = (
-    Metric("fsynctime", SUMMARY, "ms to get a group of writes onto the disk",
+    Metric("fsynctime", SUMMARY, "ms to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, place=48),
     _transfers("snapshot_error_count", "snapshots over HTTP that failed"),
     _transfers("snapshot_rate_limited_count", "snapshots over HTTP refused by the rate limit"),
@@ -320,7 +320,7 @@ _DISK: Final = (
     _transfers("restore_rate_limited_count", "restores over HTTP refused by the rate limit"),
     Metric("restore_time", SUMMARY, "ms that a restore over HTTP took", lambda server: server.view.restore_ms),
     Metric("snapshottime", SUMMARY, "ms to write a checkpoint", lambda server: server.view.checkpoints_ms, place=49),
-    Metric("sync_processor_batch_size", SUMMARY, "txns in a group that goes to the disk together",
+    Metric("sync_processor_batch_size", SUMMARY, "txns per group commit",
            lambda server: server.requests.groups),
     Metric("sync_processor_queue_size", SUMMARY, "same as sync_processor_batch_size",
            lambda server: server.requests.groups),
@@ -389,7 +389,7 @@ _ENSEMBLE: Final = (
            lambda server: server.led and server.led.synced_non_voting_followers, otherwise=_zero_if_leading, place=14),
     Metric("synced_observers", GAUGE, "observers in sync; 0 on a follower",
            lambda server: server.led and server.led.synced_observers, otherwise=zero, place=15),
-    Metric("pending_syncs", GAUGE, "sync requests that wait for an answer",
+    Metric("pending_syncs", GAUGE, "sync requests that are waiting for their reply",
            lambda server: server.led and server.led.pending_syncs, otherwise=_zero_if_leading, place=16),
     Metric("election_time", SUMMARY, "ms that an election took",
            lambda server: server.roles.election_ms if server.roles else None, otherwise=empty_summary, place=61),
@@ -401,7 +401,7 @@ _ENSEMBLE: Final = (
            _joins("observer")),
     Metric("looking_count", COUNTER, "elections that this server has entered",
            lambda server: server.roles.looking_count if server.roles else None, otherwise=zero, place=55),
-    Metric("snap_count", COUNTER, "whole trees sent to learners",
+    Metric("snap_count", COUNTER, "snapshots sent to learners",
            lambda server: server.roles.snapshots_sent if server.roles else None, otherwise=zero, place=56),
     Metric("learner_proposal_received_count", COUNTER, "txns that this learner has received", _learned),
     Metric("learner_commit_received_count", COUNTER, "same as learner_proposal_received_count", _learned),
@@ -462,10 +462,10 @@ SETTINGS: Final = (
     _setting("zookeeper_maxsessiontimeout", "maxSessionTimeout", lambda server: server.config.session_timeout_ms_max),
     _setting("zookeeper_jutemaxbuffersize", "jute.maxbuffer", lambda server: server.config.frame_bytes_max),
 )
-"""Only in `/metrics`. Dashboards that were made for a JMX exporter multiply and divide by these."""
+"""Exported only in `/metrics`. Dashboards written for a JMX exporter use these in their formulas."""
 
 MNTR_LINES: Final = (
-    # A member of an ensemble has this one earlier than a standalone server does.
+    # An ensemble member lists this line earlier than a standalone server does.
     _line(9, "quorum_size", lambda server: server.ensemble and len(server.ensemble.members.voters)),
     _line(10, "epoch", lambda server: server.ensemble and server.ensemble.epoch),
     _line(11, "leader_id", lambda server: server.ensemble and server.ensemble.leader_id),
@@ -481,7 +481,7 @@ MNTR_LINES: Final = (
     _line(41, "digests_compared", lambda server: server.requests.digests_compared if server.observes_apache else None),
     _line(42, "digests_differing",
           lambda server: server.requests.digests_differing if server.observes_apache else None),
-    # These four are exact. The summary has only the average of the writes that were answered together.
+    # These four are exact. The summary records only the average of each batch of writes.
     _line(44, "cnt_updatelatency", lambda server: server.requests.update_count),
     _line(45, "sum_updatelatency", lambda server: server.requests.update_total_ms),
     _line(46, "avg_updatelatency",
@@ -492,16 +492,16 @@ MNTR_LINES: Final = (
     _line(52, "history_oldest_zxid", lambda server: server.history.oldest_zxid),
     _line(53, "history_oldest_time", lambda server: server.history.oldest_ms),
     _line(54, "history_seconds", _history_seconds),
-    # The leader of an ensemble shows the sizes that srvr shows, not those of the rows above.
+    # An ensemble's leader reports the same sizes as srvr, not those of the rows above.
     _line(58, "last_proposal_size", _sent_proposal(0)),
     _line(59, "min_proposal_size", _sent_proposal(1)),
     _line(60, "max_proposal_size", _sent_proposal(2)),
 )
-"""Only in mntr and the command monitor, and on the page."""
+"""Exported only in mntr, the `monitor` command and the web UI."""
 # fmt: on
 
 FIRST_PLACE_ON_PAGE: Final = 18
-"""The page gets the rows from this place on. It has the overview and the ensemble in fields of their own."""
+"""The web UI gets the rows from this place on. It receives the overview and the ensemble in separate fields."""
 
 SECTIONS: Final[Mapping[str, tuple[Metric, ...]]] = {
     "zkstore's own": _OWN,

@@ -1,4 +1,4 @@
-"""Several servers in this process that keep one history between them, with a network that can be cut."""
+"""An ensemble of test servers in this process, with a network that can be partitioned."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from zkstore.testing.servers.server import START_S_MAX, Server, ServerFailedErro
 T = TypeVar("T")
 
 _HOST: Final = "127.0.0.1"
-_ASK_AGAIN_S: Final = 0.01
+_POLL_S: Final = 0.01
 
 
 class Ensemble:
-    """`count` servers, numbered from 1, that live as long as the `with` block; `settings` as `Server` takes them.
+    """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
 
-    Ticks are short, so that elections and expiries do not keep a test waiting.
+    The default tick is short, so that elections and session expiry do not slow down a test.
 
     Attributes:
-        servers: by number.
+        servers: the servers by id.
     """
 
     def __init__(
@@ -38,7 +38,7 @@ class Ensemble:
         numbers = range(1, count + 1)
         self._held_ports = [HeldPort() for _ in range(3 * count)]
         ports = [port.number for port in self._held_ports]
-        lines = ["initLimit=25", "syncLimit=10"]  # a test machine may be busy
+        lines = ["initLimit=25", "syncLimit=10"]  # Generous, because a test machine may be busy.
         lines += [f"server.{n}={_HOST}:{ports[3 * n - 3]}:{ports[3 * n - 2]}" for n in numbers]
         self.servers = {
             n: Server(
@@ -47,7 +47,7 @@ class Ensemble:
             for n in numbers
         }
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def __enter__(self) -> Ensemble:
         self.start()
@@ -57,7 +57,7 @@ class Ensemble:
         self.close()
 
     def start(self) -> None:
-        """Start all that do not run; returns when every one serves clients."""
+        """Start all servers that are not running, and wait until all of them serve clients."""
         try:
             for server in self.servers.values():
                 if not server.is_running:
@@ -68,7 +68,7 @@ class Ensemble:
             raise
 
     def close(self) -> None:
-        """End all servers, and remove their data unless you gave a directory for it."""
+        """Stop all servers, and remove their data unless you gave `data_dir`."""
         for server in self.servers.values():
             server.close()
         for port in self._held_ports:
@@ -76,29 +76,29 @@ class Ensemble:
         if self._temporary is not None:
             shutil.rmtree(self._temporary, ignore_errors=True)
 
-    # --- asking -----------------------------------------------------------------------------------
+    # --- queries ----------------------------------------------------------------------------------
 
     def __getitem__(self, server_id: int) -> Server:
         return self.servers[server_id]
 
     @property
     def address(self) -> str:
-        """All servers' addresses, separated by commas, as clients take them."""
+        """The connection string for clients: all servers' addresses, separated by commas."""
         return ",".join(server.address for server in self.servers.values())
 
     def leader(self, timeout_s: float = START_S_MAX) -> Server:
-        """The server that leads; waits for one."""
+        """Wait until there is a leader, and return it."""
         return _wait_for(self._leader, timeout_s, "no server leads")
 
     def followers(self) -> list[Server]:
-        """Running servers that follow."""
+        """Return the running servers that are followers."""
         return [server for server in self.servers.values() if server.is_running and server.mode == "follower"]
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
-        """Returns when every running server serves clients again, after failures of whatever kind."""
+        """Wait until every running server serves clients, for example after a failure."""
 
         def all_serve() -> bool:
-            """False also where none runs."""
+            """Return whether at least one server is running, and all running ones serve."""
             running = [server for server in self.servers.values() if server.is_running]
             return bool(running) and all(
                 server.run(lambda service: service.replica.role.is_serving) for server in running
@@ -106,13 +106,13 @@ class Ensemble:
 
         _wait_for(lambda: all_serve() or None, timeout_s, "not all servers serve")
 
-    # --- failures ---------------------------------------------------------------------------------
+    # --- faults -----------------------------------------------------------------------------------
 
     def partition(self, *groups: Sequence[int]) -> None:
-        """Let servers talk to those of their own group only; one in no group is alone. `heal` ends it.
+        """Partition the network, until `heal`. A server reaches only its own group; one in no group is isolated.
 
-        Connections between groups break, and no new ones succeed. Clients are not affected. Raises ValueError for a
-        number that no server has.
+        Connections between groups break, and new ones fail. Clients are not affected. Raises ValueError for an unknown
+        server id.
         """
         if unknown := {number for group in groups for number in group} - self.servers.keys():
             raise ValueError(f"there is no server {min(unknown)}; there are {', '.join(map(str, self.servers))}")
@@ -121,12 +121,12 @@ class Ensemble:
             server.shun([other for other in self.servers if other not in reached])
 
     def heal(self) -> None:
-        """All servers talk to each other again."""
+        """Remove the partition, so that all servers reach each other again."""
         for server in self.servers.values():
             server.shun([])
 
     def expire(self, session_id: int) -> None:
-        """End a session as if its client had been silent for too long. Raises KeyError where there is none."""
+        """Expire a session as if it had timed out. Raises KeyError if there is no such session."""
         for server in self.servers.values():
             if server.is_running and server.run(lambda service: session_id in service.replica.local):
                 server.expire(session_id)
@@ -138,10 +138,10 @@ class Ensemble:
         return leaders[0] if len(leaders) == 1 else None
 
 
-def _wait_for(question: Callable[[], T | None], timeout_s: float, complaint: str) -> T:
-    give_up_s = time.monotonic() + timeout_s
-    while (answer := question()) is None:
-        if time.monotonic() > give_up_s:
-            raise ServerFailedError(f"{complaint} after {timeout_s:g} s")
-        time.sleep(_ASK_AGAIN_S)
+def _wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
+    deadline_s = time.monotonic() + timeout_s
+    while (answer := poll()) is None:
+        if time.monotonic() > deadline_s:
+            raise ServerFailedError(f"{message} after {timeout_s:g} s")
+        time.sleep(_POLL_S)
     return answer

@@ -1,4 +1,4 @@
-"""One server in a thread of this process, on a real port and real files."""
+"""A test server that runs in a thread of this process, with a real port and real files."""
 
 from __future__ import annotations
 
@@ -36,29 +36,29 @@ T = TypeVar("T")
 
 START_S_MAX: Final = 30.0
 _HOST: Final = "127.0.0.1"
-_ASK_AGAIN_S: Final = 0.01
+_POLL_S: Final = 0.01
 
 
 class ServerFailedError(ZkStoreError):
-    """A server did not start, has stopped by itself, or is not running when it is asked for something."""
+    """A server failed to start, stopped unexpectedly, or was used while it was not running."""
 
 
 def refuse_unknown(settings: Mapping[str, object]) -> None:
-    """Raises TypeError for a setting that servers do not have."""
+    """Raise TypeError if a key is not a server setting."""
     if unknown := sorted(settings.keys() - BY_NAME.keys()):
         raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help` lists what it has")
 
 
 class Server:
-    """A server that lives as long as the `with` block, or from `start` to `close`.
+    """A server that runs for the duration of the `with` block, or from `start` to `close`.
 
-    `settings` are those of `zkstore serve --help`, with underscores: `Server(tick_ms=200, super_digest=...)`. Without
-    `data_dir` its data lies in a temporary directory, which `close` removes. The port is chosen at the first start and
-    kept. Methods raise ServerFailedError, with what the server said.
+    `settings` are the flags of `zkstore serve`, with underscores: `Server(tick_ms=200, super_digest=...)`. Without
+    `data_dir`, the data is stored in a temporary directory, which `close` removes. The port is chosen at the first
+    start, and kept across restarts. On failure, methods raise ServerFailedError with the server's error message.
 
     Attributes:
-        data_dir: where its data lies.
-        server_id: its number in an ensemble; 1 of a server alone.
+        data_dir: the data directory.
+        server_id: its id in an ensemble; 1 for a standalone server.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Server:
         lines: Sequence[str] = (),
         **settings: object,
     ) -> None:
-        refuse_unknown(settings)  # before there is a directory that nobody would remove
+        refuse_unknown(settings)  # Validate first, so that an error does not leak the temporary directory.
         self._temporary = None if data_dir is not None else Path(tempfile.mkdtemp(prefix="zkstore-"))
         self.data_dir = Path(data_dir or self._temporary or "")
         self.server_id = server_id
@@ -77,10 +77,10 @@ class Server:
         self._settings = {BY_NAME[name].field: _text(value) for name, value in settings.items()}
         self._port = int(self._settings.pop("client_port", "0"))
         self._held_port: HeldPort | None = None
-        self._life: _Life | None = None
+        self._runner: _ServerThread | None = None
         self._shunned: tuple[int, ...] = ()
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
 
     def __enter__(self) -> Server:
         try:
@@ -94,16 +94,16 @@ class Server:
         self.close()
 
     def start(self, *, is_waiting: bool = True) -> None:
-        """Start on the data that is there; returns when clients are served, or if not `is_waiting` when it listens."""
-        if self._life is not None:
+        """Start on the existing data. Wait until clients are served or, if not `is_waiting`, until it listens."""
+        if self._runner is not None:
             raise ServerFailedError(f"server {self.server_id} is running already")
         if not self._port:
             self._held_port = HeldPort()
             self._port = self._held_port.number
-        self._life = _Life(self._config(), self._shunned)
+        self._runner = _ServerThread(self._config(), self._shunned)
         try:
-            self._life.start()
-            self._port = self._life.service.address[1]  # Of a server that speaks TLS only, the one for that.
+            self._runner.start()
+            self._port = self._runner.service.address[1]  # This is the TLS port if there is no plain one.
             if is_waiting:
                 self.wait_until_serving()
         except BaseException:
@@ -111,22 +111,22 @@ class Server:
             raise
 
     def stop(self) -> None:
-        """Stop in order, as on SIGTERM. It can be started again."""
+        """Shut down gracefully, as on SIGTERM. The server can be started again."""
         self._end(is_crash=False)
 
     def crash(self) -> None:
-        """Die on the spot, as by kill -9: nothing is brought to an end, and what clients have open breaks."""
+        """Stop abruptly, like kill -9. Outstanding work is not finished, and client connections break."""
         self._end(is_crash=True)
 
     def restart(self) -> None:
-        """Stop it in order if it runs, and start it again on the same port and data."""
-        if self._life is not None:
+        """Shut down gracefully if running, then start again with the same port and data."""
+        if self._runner is not None:
             self.stop()
         self.start()
 
     def close(self) -> None:
-        """End it, and remove its data unless you gave `data_dir`."""
-        if self._life is not None:
+        """Stop the server, and remove its data unless you gave `data_dir`."""
+        if self._runner is not None:
             self.crash()
         if self._held_port is not None:
             self._held_port.release()
@@ -135,15 +135,15 @@ class Server:
             self._lines_file.unlink(missing_ok=True)
 
     def _end(self, *, is_crash: bool) -> None:
-        life, self._life = self._running(), None
-        life.end(is_crash=is_crash)
+        runner, self._runner = self._running(), None
+        runner.end(is_crash=is_crash)
 
-    # --- asking -----------------------------------------------------------------------------------
+    # --- queries and faults -----------------------------------------------------------------------
 
     @property
     def is_running(self) -> bool:
-        """Whether it was started and has not ended."""
-        return self._life is not None and self._life.is_alive
+        """Whether the server was started and has not stopped."""
+        return self._runner is not None and self._runner.is_alive
 
     @property
     def port(self) -> int:
@@ -154,76 +154,81 @@ class Server:
 
     @property
     def address(self) -> str:
-        """`127.0.0.1:PORT`, as clients take it."""
+        """The connection string for clients: `127.0.0.1:PORT`."""
         return f"{_HOST}:{self.port}"
 
     @property
     def mode(self) -> str:
-        """standalone, leader, follower, observer or looking."""
+        """The server's role: standalone, leader, follower, observer or looking."""
         return self.run(lambda service: service.company.others.mode)
 
     @property
     def is_serving(self) -> bool:
-        """Whether it serves clients at this moment, and is running at all."""
-        return self._life is not None and self.run(lambda service: service.replica.role.is_serving)
+        """Whether the server is running and currently serves clients."""
+        return self._runner is not None and self.run(lambda service: service.replica.role.is_serving)
 
     @property
     def sessions(self) -> list[int]:
-        """The ids of all sessions of the ensemble, as far as this server knows; no local ones."""
+        """The ids of the ensemble's global sessions, as far as this server knows. Local sessions are not included."""
         return self.run(lambda service: list(service.replica.tree.sessions))
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
-        """Returns when clients are served."""
+        """Wait until the server serves clients."""
         self._running().wait_until_serving(timeout_s)
 
     def expire(self, session_id: int) -> None:
-        """End a session as if its client had been silent for too long: its ephemerals go, and the client learns it.
+        """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
 
-        Of an ensemble, ask the leader, or `Ensemble.expire`. Raises KeyError where there is no such session.
+        In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises KeyError if there is no such session.
         """
         self.run(partial(_expire, session_id=session_id))
 
     def disconnect(self, session_id: int | None = None) -> None:
-        """Break a session's connection, or all there are; the sessions live on."""
+        """Close one session's connection, or all connections. The sessions stay alive."""
         self.run(partial(_disconnect, session_id=session_id))
 
     def shun(self, server_ids: Sequence[int]) -> None:
-        """Cut the connections to these servers of the ensemble until the next call, also across a restart."""
+        """Block connections to these servers of the ensemble until the next call, even across a restart."""
         self._shunned = tuple(server_ids)
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
 
     def run(self, question: Callable[[Service], T]) -> T:
-        """Ask anything of the running service, in its own thread."""
+        """Call `question` with the running service, in the server's thread, and return its result."""
         return self._running().run(question)
 
-    def _running(self) -> _Life:
-        if self._life is None:
+    def _running(self) -> _ServerThread:
+        if self._runner is None:
             raise ServerFailedError(f"server {self.server_id} is not running; start it first")
-        return self._life
+        return self._runner
 
     @property
     def _lines_file(self) -> Path:
         return self.data_dir.parent / f"{self.data_dir.name}.cfg"
 
     def _config(self) -> Config:
-        told = {"client_host": _HOST, "client_port": str(self._port), "data_dir": str(self.data_dir), **self._settings}
-        told.setdefault("admin_enabled", str("admin_port" in told).lower())  # many servers, and one port 8080
+        values = {
+            "client_host": _HOST,
+            "client_port": str(self._port),
+            "data_dir": str(self.data_dir),
+            **self._settings,
+        }
+        values.setdefault("admin_enabled", str("admin_port" in values).lower())  # Test servers cannot share port 8080.
         path: Path | None = None
         try:
             if self._lines:
                 self.data_dir.mkdir(parents=True, exist_ok=True)
                 path = self._lines_file
                 path.write_text("\n".join(self._lines) + "\n", encoding="utf-8")
-                told["my_id"] = str(self.server_id)
-            config, _ = configuration.load(path, told, environment.inherited())
+                values["my_id"] = str(self.server_id)
+            config, _ = configuration.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error
         return config
 
 
-class _Life:
-    """One run of a server, from its start to its end."""
+class _ServerThread:
+    """The thread of one server run, from start to stop."""
 
     def __init__(self, config: Config, shunned: Sequence[int]) -> None:
         self._config = config
@@ -234,46 +239,46 @@ class _Life:
         self._token: trio.lowlevel.TrioToken | None = None
         self._ending: trio.Event | None = None
         self._is_crash = False
-        self._is_told_to_end = False
+        self._stop_requested = False
         self._service: Service | None = None
         self._thread = threading.Thread(target=self._run, name="zkstore server", daemon=True)
 
     @property
     def service(self) -> Service:
-        """To be used in its own thread only, but for what never changes."""
+        """The service. Use it only in the server's thread, except for attributes that never change."""
         assert self._service is not None, "it has not started"
         return self._service
 
     @property
     def is_alive(self) -> bool:
-        """Whether the thread runs."""
+        """Whether the thread is running."""
         return self._thread.is_alive()
 
     def start(self) -> None:
-        """Returns when it listens."""
+        """Start the thread, and wait until the server listens."""
         self._thread.start()
         self._wait(self._listens, START_S_MAX, "listen")
 
     def wait_until_serving(self, timeout_s: float) -> None:
-        """Returns when clients are served, also where they were before and a leader was lost since."""
-        give_up_s = time.monotonic() + timeout_s
+        """Wait until clients are served, even if the server has served before and has since lost its leader."""
+        deadline_s = time.monotonic() + timeout_s
         self._wait(self._serves, timeout_s, "serve clients")
         while not self.run(lambda service: service.replica.role.is_serving):
-            if time.monotonic() > give_up_s:
-                raise self._too_late("serve clients")
-            time.sleep(_ASK_AGAIN_S)
+            if time.monotonic() > deadline_s:
+                raise self._timeout_error("serve clients")
+            time.sleep(_POLL_S)
 
     def run(self, question: Callable[[Service], T]) -> T:
-        """Ask in its thread. Not by `trio.from_thread`, which a thread that runs trio itself may not use."""
+        """Run a function in the server's thread. `trio.from_thread` would fail if the caller also runs trio."""
         future: Future[T] = Future()
 
         def answer() -> None:
-            """Pass the result or the exception to the thread that asked."""
-            asked = outcome.capture(question, self.service)
-            if isinstance(asked, outcome.Error):
-                future.set_exception(asked.error)
+            """Pass the result or the exception to the calling thread."""
+            result = outcome.capture(question, self.service)
+            if isinstance(result, outcome.Error):
+                future.set_exception(result.error)
             else:
-                future.set_result(asked.value)
+                future.set_result(result.value)
 
         assert self._token is not None, "it has not started"
         try:
@@ -283,21 +288,21 @@ class _Life:
             raise self._failed("it has stopped by itself") from self._failure
 
     def end(self, *, is_crash: bool) -> None:
-        """Returns when the thread has ended."""
+        """Stop the server, and wait for its thread to end."""
         self._is_crash = is_crash
-        self._is_told_to_end = True  # for one that is still starting, and looks at this when it can be told
+        self._stop_requested = True  # A server that is still starting checks this flag once it is up.
         if self._token is not None and self._ending is not None:
-            with suppress(trio.RunFinishedError):  # it has ended by itself
+            with suppress(trio.RunFinishedError):  # It has already stopped by itself.
                 self._token.run_sync_soon(self._ending.set)
         self._thread.join()
 
     def _wait(self, event: threading.Event, timeout_s: float, what: str) -> None:
         if not event.wait(timeout_s):
-            raise self._too_late(what)
+            raise self._timeout_error(what)
         if self._failure is not None:
             raise self._failed(f"it could not {what}") from self._failure
 
-    def _too_late(self, what: str) -> ServerFailedError:
+    def _timeout_error(self, what: str) -> ServerFailedError:
         return ServerFailedError(f"the server with its data in {self._config.data_dir} does not {what}")
 
     def _failed(self, what: str) -> ServerFailedError:
@@ -307,34 +312,34 @@ class _Life:
         return ServerFailedError(f"the server with its data in {self._config.data_dir}: {what}: {failure}")
 
     def _run(self) -> None:
-        ended = outcome.capture(trio.run, self._live)
+        ended = outcome.capture(trio.run, self._main)
         if isinstance(ended, outcome.Error):
-            self._failure = ended.error  # raised in the thread of the next caller
+            self._failure = ended.error  # The next caller raises it in its own thread.
         self._listens.set()
         self._serves.set()
 
-    async def _live(self) -> None:
-        async with side_services.opened(self._config) as tell_of:
-            await self._live_beside(tell_of)
+    async def _main(self) -> None:
+        async with side_services.opened(self._config) as attach:
+            await self._serve(attach)
 
-    async def _live_beside(self, tell_of: Callable[[Service], None]) -> None:
+    async def _serve(self, attach: Callable[[Service], None]) -> None:
         self._ending = trio.Event()
-        admission = authentication.load(self._config)
+        auth = authentication.load(self._config)
         store, recovered = boot.open_store(self._config)
         service: Service | None = None
         try:
-            service = Service(self._config, admission, store, recovered, partial(words_of, self._config))
+            service = Service(self._config, auth, store, recovered, partial(words_of, self._config))
             self._service = service
             if self._shunned:
                 _shun(service, self._shunned)
-            tell_of(service)
+            attach(service)
             async with trio.open_nursery() as nursery:
                 await nursery.start(service.run)
                 self._token = trio.lowlevel.current_trio_token()
-                if self._is_told_to_end:
+                if self._stop_requested:
                     self._ending.set()
                 self._listens.set()
-                nursery.start_soon(self._tell_when_serving, service)
+                nursery.start_soon(self._signal_when_serving, service)
                 await self._ending.wait()
                 if self._is_crash:
                     nursery.cancel_scope.cancel()
@@ -346,7 +351,7 @@ class _Life:
             else:
                 store.close(service.clean_note)
 
-    async def _tell_when_serving(self, service: Service) -> None:
+    async def _signal_when_serving(self, service: Service) -> None:
         await service.wait_until_serving()
         self._serves.set()
 
@@ -376,7 +381,7 @@ def _disconnect(service: Service, session_id: int | None) -> None:
 
 
 def _shun(service: Service, server_ids: Sequence[int]) -> None:
-    assert isinstance(service.company.others, Neighbours), "a server alone has nobody to shun"
+    assert isinstance(service.company.others, Neighbours), "a standalone server has no peers to block"
     service.company.others.links.shun(server_ids)
 
 

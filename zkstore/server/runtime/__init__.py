@@ -1,0 +1,7 @@
+"""The server's interface to the machine that it runs on. This package imports nothing else from `server`.
+
+memory, descriptors   the limits on memory and on open files, and how the server divides them
+network_interfaces    which local interfaces a host name stands for
+logs                  log output, as text or JSON
+systemd, pid1         running as a systemd unit, and as a container's first process
+"""
