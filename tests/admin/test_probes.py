@@ -25,7 +25,7 @@ def test_a_server_that_serves_is_ready() -> None:
 @pytest.mark.parametrize(
     ("server", "reason"),
     [
-        (RecordedServer(serving=False), "this server is not in step with a leader"),
+        (RecordedServer(serving=False), "this server is not in sync with a leader"),
         (RecordedServer(read_only=True), "there is no leader: only reads are served"),
         (RecordedServer(serving=False, is_recovering=True), "the server is still recovering its data"),
     ],

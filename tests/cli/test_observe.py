@@ -137,7 +137,7 @@ def test_the_servers_may_stand_in_a_file_of_their_own(tmp_path: Path, told: list
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        (["zoo.cfg"], "A server that stands alone cannot be observed"),
+        (["zoo.cfg"], "A standalone server cannot be observed"),
         (["--new", "zk1"], "name the servers before --new"),
         (["--nwe", "zk1"], "there is no option --nwe"),
     ],

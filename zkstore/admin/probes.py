@@ -47,4 +47,4 @@ def _reason(view: ServerView) -> str:
         return "there is no leader: only reads are served"
     if view.is_recovering:
         return "the server is still recovering its data"
-    return "this server is not in step with a leader"
+    return "this server is not in sync with a leader"

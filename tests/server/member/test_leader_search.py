@@ -62,7 +62,7 @@ async def test_a_silent_port_is_asked_what_it_is_and_not_at_every_try(
 @pytest.mark.parametrize(
     ("reason", "is_out_of_reach", "advice"),
     [
-        ("connection refused", True, "stands alone"),
+        ("connection refused", True, "standalone server cannot"),
         ("name or service not known", True, "spelling"),
         ("no answer within 2 s", True, "firewall"),
         ("it answers b'HTTP/1.1 400 Illegal'", False, "this is an HTTP port"),

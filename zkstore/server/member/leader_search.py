@@ -37,7 +37,7 @@ _PROBE_INTERVAL_S: Final = 60.0
 """How often a port is probed. Each probe that a server does not understand adds a line to its log."""
 
 ALONE: Final = (
-    "A server that stands alone cannot be observed: give it a server.1 line and standaloneEnabled=false and restart"
+    "A standalone server cannot be observed: give it a server.1 line and standaloneEnabled=false and restart"
     " it, or copy its data with `zkstore import`"
 )
 _QUORUM_PORT: Final = "Name the quorum port, the first one in the server.N line (usually 2888)"
@@ -87,9 +87,9 @@ class LeaderSearch:
             except NoLeaderError as error:
                 failures += error.failures
         if has_served:  # The addresses are correct, so an election is most likely in progress.
-            self._warn(f"no leader is found: {NoLeaderError(failures)}")
+            self._warn(f"no leader found: {NoLeaderError(failures)}")
         else:
-            self._warn(f"no leader is found: {await self._explain(failures)}")
+            self._warn(f"no leader found: {await self._explain(failures)}")
         return None
 
     async def _explain(self, failures: Sequence[Failure]) -> str:
