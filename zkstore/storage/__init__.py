@@ -1,11 +1,12 @@
-"""The disk: what a server has promised to remember, and how it reads that back. All calls block.
+"""Durable storage: the transaction log, the checkpoint, snapshots, and recovery from them. All calls block.
 
-Belongs here: the data directory, the log, the checkpoint, snapshots, recovery, verification and the history's
-budget. Threads, trio and clocks are the caller's concern, and `model.apply` knows what a txn means. No other room
-imports lmdb.
+The log stores txns in *segments*, one per group commit. An append goes to the journal (the WAL) first, and into LMDB
+later. The checkpoint is the tree on disk, and is updated incrementally. A snapshot is an immutable copy of the
+checkpoint. Both have the same format, the *tree image*.
 
-A *write batch* and a *read view* are LMDB's transactions; a txn is always ZooKeeper's.
+Threads, trio and clocks are left to the caller, and `model.apply` interprets txns. No other package imports lmdb.
+LMDB's transactions are called *write batch* and *read view* here, so that "txn" always means ZooKeeper's.
 
-Read in this order: `durable_files`, `directory`, `lock`, `env`; `journal_key`, `envelope`, `journal`, `log`; `image`,
-`checkpoint`, `snapshots`; `recovery`, `retention`; then `store`, which ties them together.
+Read in this order: `durable_files`, `directory`, `lock`, `lmdb_env`; `journal_generation`, `envelope`, `journal`,
+`log`; `tree_image`, `checkpoint`, `snapshots`; `recovery`, `retention`; then `store`, which ties them together.
 """

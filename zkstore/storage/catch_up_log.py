@@ -1,4 +1,4 @@
-"""The log as Zab reads it: the segments that a leader sends from its disk to learners that catch up."""
+"""The view of the log from which a leader reads segments for learners that are catching up."""
 
 from __future__ import annotations
 
@@ -12,31 +12,33 @@ from zkstore.wire.segment import Segment
 
 
 class CatchUpLog:
-    """`zab.log_reader.SegmentChain` over a log that other threads append to and purge meanwhile.
+    """Implements `zab.log_reader.SegmentChain` on a log that other threads append to and purge concurrently.
 
-    Where a segment is damaged, it and all before it count as purged: a learner that lacks them gets the whole tree,
-    which has its own checksum and does not depend on them. Stopping would not help: this server would be elected again,
-    and stop again. `complain` is called once for each damaged place.
+    A damaged segment, and everything before it, is treated as purged. A learner that needs those segments gets a
+    snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server
+    would be elected again, and fail again. `complain` is called once for each damaged position.
     """
 
     def __init__(self, log: Log, complain: Callable[[str], None]) -> None:
         self._log = log
         self._complain = complain
-        self._damaged_zxid = 0  # of the newest damage that was met
+        self._damaged_zxid = 0  # the newest zxid at which damage was found
 
     @property
     def start(self) -> SegmentEnd:
-        """What the oldest segment continues."""
+        """The zxid and CRC that precede the oldest segment."""
         return self._log.start
 
     @property
     def end(self) -> SegmentEnd:
-        """The end of the newest segment."""
+        """The last zxid and the CRC of the newest segment."""
         return self._log.end
 
     def end_at_or_before(self, zxid: int) -> SegmentEnd | None:
-        """See `Log.end_at_or_before`; None where damage comes after it, and where a learner has another CRC than this
-        log because versions of znodes were forgotten. Such a learner gets the whole tree, too."""
+        """Like `Log.end_at_or_before`, but return None if the learner needs a snapshot.
+
+        That is the case if the log is damaged after `zxid`, or if `forget` has changed the CRC at that position.
+        """
         if zxid < self._damaged_zxid:
             return None
         try:
@@ -48,12 +50,12 @@ class CatchUpLog:
                 else segment_end
             )
         except DamageError as error:
-            if zxid >= self._log.stored_start().zxid:  # else it was purged in this very moment
+            if zxid >= self._log.stored_start().zxid:  # Otherwise the segment has just been purged.
                 self._pass_over(error)
             return None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """See `Log.read_some`; nothing where what follows was purged, or is damaged."""
+        """Like `Log.read_some`, but return an empty list if the next segment is purged or damaged."""
         failpoints.hit("sync.history_read")
         try:
             return self._log.read_some(after_zxid, bytes_max)

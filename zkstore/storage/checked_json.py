@@ -1,6 +1,6 @@
-"""Small JSON files with a checksum of their content. The note of an orderly stop is one of them:
+"""Small JSON files that carry a checksum of their content, such as the clean-shutdown marker:
 
-{"zxid": 17, "digest": 99, "time_ms": 1700000000000, "check": "9d2c4a07"}
+    {"zxid": 17, "digest": 99, "time_ms": 1700000000000, "check": "9d2c4a07"}
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _CHECK: Final = "check"
 
 
 class CleanNote(NamedTuple):
-    """Left by an orderly stop: the tree that the next start must arrive at or pass through."""
+    """Written on a clean shutdown. It identifies the tree that the next recovery must reach or pass through."""
 
     zxid: int
     digest: int
@@ -25,12 +25,12 @@ class CleanNote(NamedTuple):
 
 
 def encode(facts: Mapping[str, Any]) -> bytes:
-    """The file's content: `facts` and their checksum, on one line."""
+    """Return the file's content: the fields and their checksum, on one line."""
     return json.dumps({**facts, _CHECK: _checksum(facts)}).encode() + b"\n"
 
 
 def decode(content: bytes) -> dict[str, Any]:
-    """The facts without their checksum. Raises ValueError if it does not match."""
+    """Return the fields without their checksum. Raises ValueError if the checksum does not match."""
     facts = json.loads(content)
     if not isinstance(facts, dict):
         raise ValueError("it does not hold the expected fields")
@@ -40,7 +40,7 @@ def decode(content: bytes) -> dict[str, Any]:
 
 
 def read_clean_note(path: Path) -> CleanNote | None:
-    """The note of the last orderly stop; None where there is none. Raises DamageError."""
+    """Return the clean-shutdown marker, or None if there is none. Raises DamageError."""
     try:
         note = CleanNote(**decode(path.read_bytes()))
         if not all(isinstance(field, int) for field in note):

@@ -1,17 +1,14 @@
-"""The checkpoint: the tree on disk, brought from one zxid to a later one by writing what changed in between.
+"""The checkpoint: the tree on disk, advanced from one zxid to a later one by writing only the changed znodes.
 
-One LMDB write batch takes it there, so that a crash leaves the old checkpoint or the new one. Random changes all over a
-million znodes write hundreds of megabytes, for which the log's syncs would have to wait; so LMDB does not sync them
-itself, they are sent to the disk in pieces, and until all of them are there `lmdb_file.way_back` leads back to the old
-checkpoint.
+Each update is one LMDB write batch, so a crash leaves either the old checkpoint or the new one. Scattered changes to a
+large tree write hundreds of megabytes, and one fsync of that size would stall the log's fsyncs. So LMDB does not sync
+the batch; it is flushed in chunks afterwards. Until that is complete, `lmdb_file.undo_record` allows a rollback.
 
-LMDB holds every page of a batch in memory until it commits. Where there is no room for that, the file is copied, the
-changes go into the copy in many small batches, and the copy takes the file's place by one rename once it is on disk.
+LMDB keeps every dirty page of a batch in memory until it commits. If that would exceed the memory limit, the file is
+copied, the changes go into the copy in many small batches, and the copy is synced and renamed over the original.
 
-The environment is open only while it is written, read or copied: what is mapped then does not count as the server's
-memory later.
-
-One caller at a time; its calls may come from different threads.
+The environment is open only while it is written, read or copied, so that its mapped pages do not add to the server's
+memory afterwards. Calls may come from different threads, but only one at a time.
 """
 
 from __future__ import annotations
@@ -45,14 +42,14 @@ Znodes = Sequence[tuple[bytes, bytes | None]]
 
 
 class Checkpoint:
-    """A tree in one LMDB environment at `path`.
+    """A tree image in the LMDB environment at `path`.
 
-    To bring it up to date: `begin`, `put` as often as it takes, `finish` or `abandon`. DiskFullError from any of
-    these abandons it and leaves the checkpoint as it was.
+    To update it, call `begin`, then `put` as often as needed, then `finish` or `abandon`. If any of them raises
+    DiskFullError, the update is abandoned and the checkpoint is unchanged.
 
     Attributes:
-        progress: called with how far `load` is, if the caller wants to show that.
-        batch_bytes_max: the memory that one batch of `put` may take; None where there is no limit.
+        progress: an optional callback for the progress of `load`.
+        batch_bytes_max: the memory that one write batch may use, or None for no limit.
     """
 
     def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES) -> None:
@@ -62,7 +59,8 @@ class Checkpoint:
         self._map_bytes = map_bytes
         self._env: Environment | None = None
         self._batch: Any = None
-        # What was done so far, to do it again where the map has to grow. The tree holds nearly all of it anyway.
+        # The steps of the current batch, to be replayed if the map has to grow. They cost little memory, because the
+        # tree holds nearly all of their records anyway.
         self._steps: list[Callable[[Environment], None]] = []
         self._committed_bytes = self._waiting_bytes = 0
         self._cost = _Cost(0)
@@ -71,32 +69,35 @@ class Checkpoint:
     # --- reading ----------------------------------------------------------------------------------
 
     def exists(self) -> bool:
-        """Whether there is anything to be read, sound or not."""
+        """Return whether the file exists and is not empty. It may still be corrupt."""
         return self._file.exists() and self._file.stat().st_size > 0
 
     def mark(self) -> Mark | None:
-        """What the checkpoint is of; None where there is none. Raises FormatTooNewError and DamageError."""
+        """Return the checkpoint's mark, or None if there is no checkpoint. Raises FormatTooNewError and DamageError."""
         if not self.exists():
             return None
         with self._opened() as env:
             return image.read_mark(env)
 
     def load(self) -> tuple[Tree, Mark] | None:
-        """The tree, its digest compared; None where there is none. Raises FormatTooNewError and DamageError."""
+        """Load the tree and verify its digest, or return None if there is none.
+
+        Raises FormatTooNewError and DamageError.
+        """
         if not self.exists():
             return None
         assert self._env is None, "the checkpoint is being written"
         return image.load(self.path, self.progress)
 
     def copy_to(self, file: Path, haste: Haste) -> int:
-        """A compact copy in a new file, on disk when this returns; its CRC-32. Raises as `Environment.copy_to`."""
+        """Write and sync a compacted copy, and return its CRC-32. Raises the same as `Environment.copy_to`."""
         with self._opened() as env:
             return env.copy_to(file, haste)
 
     # --- writing ----------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Open the environment and a batch."""
+        """Open the environment and begin a write batch."""
         assert self._env is None, "a checkpoint is under way already"
         failpoints.hit("checkpoint.begin")
         self.go_back()
@@ -113,8 +114,10 @@ class Checkpoint:
         self._env = env
 
     def put(self, znodes: Znodes) -> None:
-        """Some changed znodes as (path, record), None for a deleted one; pass about 500 at a time, so that other
-        threads get their turn."""
+        """Write changed znodes, given as (path, record). A record of None deletes the znode.
+
+        Pass about 500 at a time, so that other threads get to run.
+        """
         bytes_max = self.batch_bytes_max
         if bytes_max is None:
             self._write(znodes)
@@ -137,7 +140,7 @@ class Checkpoint:
             self._write(piece)
 
     def _go_on_in_copy(self) -> None:
-        """Leave the checkpoint as it is, and do the steps so far again in a copy of its file."""
+        """Leave the checkpoint unchanged, and replay the steps so far in a copy of its file."""
         steps = self._steps
         self.abandon()
         self._is_copy = True
@@ -161,9 +164,11 @@ class Checkpoint:
         self._do(write)
 
     def put_for_good(self, znodes: Sequence[tuple[bytes, bytes]]) -> None:
-        """Put znodes of a tree that arrives whole. It does not count until its mark is written, so it is committed in
-        steps, and little is kept in memory for a retry. Commits are rarer the more there is, as each writes pages
-        anew."""
+        """Write znodes of a tree that is being received in full, and commit from time to time.
+
+        The image is not valid until its mark is written, so partial commits are safe, and little has to be kept in
+        memory for a retry. Commits become rarer as the image grows, because each one rewrites pages.
+        """
         self._write(znodes)
         self._waiting_bytes += sum([len(record) for _, record in znodes])
         if self._waiting_bytes >= min(self._committed_bytes, _COMMIT_BYTES):
@@ -172,12 +177,12 @@ class Checkpoint:
             self._waiting_bytes = 0
 
     def _commit_some(self) -> None:
-        """Commit the batch and begin another, in a file that does not count yet."""
+        """Commit the batch and begin another. This is safe only in a file that is not the checkpoint yet."""
         env = self._env
         assert env is not None, "no checkpoint is under way"
 
         def commit(_: Environment) -> None:
-            """The commit needs some pages of its own, for which the map may turn out too small."""
+            """Commit. This is a step like any other, because a commit needs pages too and may fill the map."""
             failpoints.hit("incoming.rows.before_commit", lmdb_error)
             self._batch.commit()
 
@@ -198,16 +203,16 @@ class Checkpoint:
         counts: Counts | None = None,
         haste: Haste | None = None,
     ) -> None:
-        """Everything put is on disk and is the tree as of `mark`. Raises GivenUpError where there is no time for it.
+        """Commit and sync all changes as the tree at `mark`. Raises GivenUpError if the deadline passes first.
 
-        It spares the disk until `haste` is set. Without one, it runs at full speed.
+        The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed.
         """
         if haste is None:
             haste = Haste()
             haste.set()
 
         def commit(env: Environment) -> None:
-            """The mark goes with the last batch: it is never there without everything else."""
+            """Write the mark in the last batch, so that it never exists without the znodes."""
             failpoints.hit("checkpoint.finish.before_mark", lmdb_error)
             image.write_mark(env, self._batch, mark, sessions, counts)
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
@@ -223,13 +228,13 @@ class Checkpoint:
             self._close()
 
     def abandon(self) -> None:
-        """Discard the checkpoint under way. Harmless where no checkpoint is under way."""
+        """Discard the update in progress, if there is one."""
         if self._env is not None:
             self._batch.abort()
             self._close()
 
     def go_back(self) -> None:
-        """Undo the last batch if it may not have reached the disk completely. Raises StorageError."""
+        """Roll back the last batch if it may not have reached the disk completely. Raises StorageError."""
         shutil.rmtree(self._copy, ignore_errors=True)
         if way_back.noted(self.path) is not None:
             try:
@@ -240,13 +245,13 @@ class Checkpoint:
                 sync_file(self._file)
         way_back.forget(self.path)
 
-    # --- standing in for another ------------------------------------------------------------------
+    # --- replacing the checkpoint -----------------------------------------------------------------
 
     def replace_by(self, path: Path) -> None:
-        """The environment in another directory becomes the checkpoint; the old one is gone.
+        """Make the environment at `path` the checkpoint, and delete the old one. Raises StorageError.
 
-        A crash leaves either, or neither in place; then `finish_replacing` puts the new one there. So does an error:
-        raises StorageError.
+        A crash or an error leaves the old one, the new one or neither in place. In the last case, `finish_replacing`
+        installs the new one.
         """
         assert self._env is None, "a checkpoint is under way"
         shutil.rmtree(self._doomed, ignore_errors=True)
@@ -262,7 +267,7 @@ class Checkpoint:
         shutil.rmtree(self._doomed, ignore_errors=True)
 
     def finish_replacing(self, path: Path) -> None:
-        """Finish a `replace_by` that a crash interrupted between its two steps; else nothing. Raises StorageError."""
+        """Complete a `replace_by` that a crash interrupted between its two renames, if any. Raises StorageError."""
         with translating(self.path):
             if self._doomed.exists() and not self.path.exists():
                 directory_moves.move(path, self.path)
@@ -283,7 +288,7 @@ class Checkpoint:
     def _doomed(self) -> Path:
         return self.path.with_name(f".{self.path.name}.doomed")
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     @property
     def _file(self) -> Path:
@@ -294,14 +299,14 @@ class Checkpoint:
         return self.path.with_name(f".{self.path.name}.draft")
 
     def _leaf_bytes(self) -> int:
-        """The size of all pages that znodes share. A batch copies each of them once at most."""
+        """Return the size of all leaf and branch pages. A batch copies each of them at most once."""
         env = self._env
         assert env is not None, "no checkpoint is under way"
         stats = [self._batch.stat(database) for database in env.databases.values()]
         return sum((stat["leaf_pages"] + stat["branch_pages"]) * stat["psize"] for stat in stats)
 
     def _sync(self, haste: Haste) -> None:
-        """What was committed is on disk when this returns; else the checkpoint is the one before."""
+        """Sync the committed batch. If that fails, the previous checkpoint remains in effect."""
         env = self._env
         assert env is not None, "no checkpoint is under way"
         try:
@@ -310,7 +315,7 @@ class Checkpoint:
             env.sync(haste)
         except StorageError:
             if not self._is_copy:
-                self._put_back()  # The way back is still needed: it is unknown how much of this batch is on disk.
+                self._put_back()  # Keep the undo record: it is unknown how much of this batch is on disk.
             raise
         if self._is_copy:  # A crash leaves the old file or the new one.
             with translating(self._file):
@@ -336,7 +341,7 @@ class Checkpoint:
             env.close()
 
     def _do(self, step: Callable[[Environment], None]) -> None:
-        """Do one step of the batch; where the map is too small, all steps again in a larger one."""
+        """Run one step of the batch. If the map is full, grow it and replay all steps."""
         env = self._env
         assert env is not None, "no checkpoint is under way"
         self._steps.append(step)
@@ -370,25 +375,25 @@ class Checkpoint:
 
 
 class _Cost:
-    """The memory that a batch takes at most, in a file whose shared pages have `leaf_bytes`."""
+    """An upper bound on the memory of a write batch, in a file whose leaf and branch pages total `leaf_bytes`."""
 
     def __init__(self, leaf_bytes: int) -> None:
         self._leaf_bytes = leaf_bytes
         self._znodes = self._new_bytes = 0
 
     def add(self, cost: tuple[int, int]) -> None:
-        """Count some znodes: how many they are, and the bytes of new pages for them."""
+        """Account for more znodes, given as (count, bytes of the new pages that they need)."""
         self._znodes += cost[0]
         self._new_bytes += cost[1]
 
     @property
     def total_bytes(self) -> int:
-        """Each znode may lie in another page, which is copied."""
+        """The bound, assuming that each znode is on a different page, which has to be copied."""
         return min(self._znodes * _PAGE_BYTES, self._leaf_bytes) + self._new_bytes
 
 
 def _pieces(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, tuple[int, int]]]:
-    """The znodes in pieces that take about `bytes_max` of memory in a batch, each with what `_Cost.add` wants."""
+    """Split the znodes into chunks that need about `bytes_max` of memory each. Yield each chunk with its cost."""
     start = new_bytes = 0
     for end, (path, record) in enumerate(znodes, 1):
         if record is not None:

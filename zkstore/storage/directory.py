@@ -1,22 +1,22 @@
-"""The data directory: its layout, and whether a directory is one of zkstore's.
+"""The layout of a data directory, and the checks that a directory belongs to zkstore.
 
-    format          says that this is a data directory, in which format, and which log belongs to it
-    log/            LMDB: the log, and its journal; under the log directory, where a separate one is set
-    tree/           LMDB: the checkpoint; while a new one is being synced, also the way back to the one before
+    format          marks a data directory; holds its format version and the id of its log
+    log/            LMDB: the log and its journal; in the log directory, if a separate one is set
+    tree/           LMDB: the checkpoint, and its undo record while an update is being synced
     tree.incoming/  a checkpoint that is being received or restored, until it replaces tree/
-    tree.damaged/   a checkpoint that could not be read, kept for diagnosis
-    damaged-*/      all that was here when a member of an ensemble began anew, see `quarantine`
-    past-*/, former-*/   what was here before another tree took its place, see `former_history`
-    snapshots/      compact copies of tree/, one directory each, named by zxid in 16 hex digits
-    *.zkstore-move  says that a directory is being moved file by file, see `directory_moves`
-    lock            held by the one server that owns the directory
-    clean           note of an orderly stop
-    opening         exists while a server opens and recovers; if it is left behind, that start crashed
-    myid            the server's number in its ensemble; written by people, read by the configuration
+    tree.damaged/   an unreadable checkpoint, kept for diagnosis
+    damaged-*/      damaged data that an ensemble member moved aside to start empty, see `quarantine`
+    past-*/, former-*/   the data from before another tree replaced it, see `history_archive`
+    snapshots/      compacted copies of tree/, one directory each, named by zxid in 16 hex digits
+    *.zkstore-move  marks a directory that is being moved file by file, see `directory_moves`
+    lock            locked by the server that owns the directory
+    clean           the clean-shutdown marker
+    opening         exists during startup and recovery; if it is left behind, that start crashed
+    myid            the server's id in its ensemble; written by the operator, read by the configuration
 
-The format file is written last when a directory is made, so one without it holds nothing yet. Foreign files and
-directories are allowed, because operators keep configurations, output and the log directory beside the data. But if one
-has the name of something that zkstore replaces as a whole, the directory is refused untouched.
+The format file is written last when a directory is created, so a directory without it holds no data yet. Foreign files
+and directories are allowed, because operators keep configuration, output and the log directory beside the data. But if
+one of them has the name of something that zkstore replaces as a whole, the directory is rejected and left untouched.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from zkstore.wire import versions
 
 FORMAT_VERSION: Final = 1
 _GONE_OVER: Final = 2
-"""The format of a directory whose ensemble has gone over to a later version than the first."""
+"""The directory's format once its ensemble has moved to a later version than the first."""
 
 _ENSEMBLE_VERSION: Final = "ensemble_version"
 _OVERFLOWED_ZXID: Final = "overflowed_zxid"
 
 DRAFT: Final = ".incoming"
-"""Where a tree from elsewhere is made ready, in a directory that is to be a data directory."""
+"""The temporary directory in which an import or a restore builds a new data directory."""
 
 _OWN_NAMES: Final = frozenset(
     {"format", "log", "tree", "tree.incoming", "tree.damaged", "snapshots", "lock", "clean", "opening", "myid"}
@@ -64,7 +64,7 @@ _IN_THEM: Final = re.compile(r"\.?(?:data|lock)\.mdb.*|\.draft|[0-9a-f]{16}.*")
 
 @dataclass(frozen=True, slots=True)
 class DataDirectory:
-    """Where everything lies. `log_root` equals `root` unless the log has a directory of its own."""
+    """The paths within a data directory. `log_root` equals `root` unless the log has a directory of its own."""
 
     root: Path
     log_root: Path
@@ -86,27 +86,27 @@ class DataDirectory:
 
     @property
     def incoming(self) -> Path:
-        """Where a checkpoint is built that will replace `tree`."""
+        """Where a checkpoint that will replace `tree` is built."""
         return self.root / "tree.incoming"
 
     @property
     def damaged(self) -> Path:
-        """Where a checkpoint goes that could not be read."""
+        """Where an unreadable checkpoint is moved."""
         return self.root / "tree.damaged"
 
     @property
     def snapshots(self) -> Path:
-        """Parent of the snapshots."""
+        """The parent directory of the snapshots."""
         return self.root / "snapshots"
 
     @property
     def clean(self) -> Path:
-        """The note of an orderly stop."""
+        """The clean-shutdown marker."""
         return self.root / "clean"
 
     @property
     def opening(self) -> Path:
-        """There from the beginning of `Store.open` to the end of `Store.recover`."""
+        """A marker that exists from the start of `Store.open` to the end of `Store.recover`."""
         return self.root / "opening"
 
     @property
@@ -116,7 +116,7 @@ class DataDirectory:
 
 
 def locate(root: Path, log_directory: Path | None = None) -> DataDirectory:
-    """The layout under `root`. Nothing is created."""
+    """Return the layout under `root`, without creating anything."""
     root = root.absolute()
     if log_directory is None or _is_same(root, log_directory) or _is_log_itself(root, log_directory):
         return DataDirectory(root, root)
@@ -124,10 +124,10 @@ def locate(root: Path, log_directory: Path | None = None) -> DataDirectory:
 
 
 def prepare(directory: DataDirectory) -> None:
-    """Make what is missing and refuse what is not zkstore's.
+    """Create the missing directories, and reject those that are not zkstore's.
 
-    Raises DirectoryUnusableError (cannot be made, has a foreign file under one of zkstore's names, or holds a log
-    though the log is set to lie elsewhere) and FormatTooNewError.
+    Raises FormatTooNewError, and DirectoryUnusableError if a directory cannot be created, has a foreign file under one
+    of zkstore's names, or holds a log although a separate log directory is set.
     """
     _refuse_entangled(directory)
     for root in directory.roots:
@@ -144,7 +144,7 @@ def prepare(directory: DataDirectory) -> None:
 
 
 def store_id(directory: DataDirectory) -> bytes | None:
-    """The id that ties the directory to its log; None before the directory was used for the first time.
+    """Return the id that ties the directory to its log, or None if the directory has never been used.
 
     Raises FormatTooNewError and DamageError.
     """
@@ -158,13 +158,17 @@ def store_id(directory: DataDirectory) -> bytes | None:
 
 
 def format_version(directory: DataDirectory) -> int:
-    """The directory's own format. Raises as `store_id` does."""
+    """Return the directory's format version. Raises the same as `store_id`."""
     return int((_read_format(directory) or {}).get("format_version", FORMAT_VERSION))
 
 
 class Reached(NamedTuple):
-    """The `version` that the directory's ensemble has gone over to, see `wire.versions`; and where the log may have the
-    last txn by which a counter of sequential names has overflowed, 0 for nowhere."""
+    """What the format file records to keep older releases from opening the directory.
+
+    Attributes:
+        version: the version that the ensemble has moved to; see `wire.versions`.
+        overflowed_zxid: the last txn that overflowed a sequence counter and may still be in the log, or 0.
+    """
 
     version: int = versions.FIRST
     overflowed_zxid: int = 0
@@ -174,13 +178,13 @@ NEVER_GONE_OVER: Final = Reached()
 
 
 def reached(directory: DataDirectory) -> Reached:
-    """Read what keeps older releases from opening the directory. Raises as `store_id` does."""
+    """Read the directory's `VersionState`. Raises the same as `store_id`."""
     content = _read_format(directory) or {}
     return Reached(int(content.get(_ENSEMBLE_VERSION, versions.FIRST)), int(content.get(_OVERFLOWED_ZXID, 0)))
 
 
 def ensemble_version(directory: DataDirectory) -> int:
-    """The version that the directory's ensemble has gone over to. Raises as `store_id` does."""
+    """Return the version that the directory's ensemble has moved to. Raises the same as `store_id`."""
     return reached(directory).version
 
 
@@ -214,9 +218,10 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
 
 
 def write_format(directory: DataDirectory, store_id: bytes, reached: Reached = NEVER_GONE_OVER) -> None:
-    """The directory is in use from now on, and belongs with the log that has the same id.
+    """Write the format file, which marks the directory as in use and ties it to the log with the same id.
 
-    Releases that know nothing of an ensemble's version know no format but the first, and refuse the other by name.
+    A later ensemble version also raises the format version. Releases that know nothing of ensemble versions accept only
+    format 1, so they reject the directory with a clear message.
     """
     content: dict[str, Any] = {
         "what": "zkstore data directory",
@@ -233,7 +238,7 @@ def write_format(directory: DataDirectory, store_id: bytes, reached: Reached = N
 
 
 def refuse_unknown(found: int, known: int, where: Path, *, oldest: int = 1) -> None:
-    """Raise FormatTooNewError if `found` is no format from `oldest`, the first that was released, to `known`."""
+    """Raise FormatTooNewError unless `found` is between `oldest`, the first released format, and `known`."""
     if found < oldest:
         raise FormatTooNewError(
             f"format {found} is older than the first release, which wrote format {oldest}",
@@ -248,13 +253,13 @@ def refuse_unknown(found: int, known: int, where: Path, *, oldest: int = 1) -> N
         )
 
 
-# --- recognising ----------------------------------------------------------------------------------
+# --- checking an existing directory ---------------------------------------------------------------
 
 
 def _narrow(root: Path) -> None:
-    """Make zkstore's files readable by their owner only: an earlier version or a copy may have left them open.
+    """Make zkstore's files accessible to their owner only. An earlier version or a copy may have left them open.
 
-    Foreign files are left as they are, and so are those of another user.
+    Foreign files, and files of another user, are left unchanged.
     """
     with suppress(OSError):
         for entry in list(root.iterdir()):
@@ -267,7 +272,7 @@ def _narrow(root: Path) -> None:
 
 
 def _narrow_file(path: Path) -> None:
-    with suppress(OSError):  # it is gone by now, or the disk knows no owners
+    with suppress(OSError):  # The file is gone, or the file system has no permissions.
         status = path.lstat()
         if stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid() and status.st_mode & 0o077:
             path.chmod(status.st_mode & 0o700)
@@ -303,8 +308,11 @@ def _refuse_foreign(root: Path, purpose: str) -> None:
 
 
 def has_apaches_data(root: Path) -> bool:
-    """Whether an Apache ZooKeeper server keeps data in the version-2 of `root`. A directory that zkServer-initialize.sh
-    has just made holds none, and neither does that of a server which never served. An unreadable one may hold some."""
+    """Return whether Apache ZooKeeper keeps data in `root`/version-2.
+
+    There is no data after a fresh zkServer-initialize.sh, or if the server never served. An unreadable directory is
+    assumed to hold data.
+    """
     home = root / _APACHE
     try:
         return home.is_dir() and any(entry.name.startswith(_APACHES_DATA) for entry in home.iterdir())
@@ -313,17 +321,17 @@ def has_apaches_data(root: Path) -> bool:
 
 
 def _apaches(root: Path) -> str:
-    """What shows that an Apache ZooKeeper server keeps its data in `root`, or that this is the version-2 in there."""
+    """Return the name of an entry that shows `root` to be Apache's dataDir or its version-2, or "" if none does."""
     if has_apaches_data(root):
         return f"{_APACHE}/"
-    if (root / "log" / "data.mdb").exists():  # a log directory in use, with whatever else has come there
+    if (root / "log" / "data.mdb").exists():  # This is a log directory in use, whatever else it contains.
         return ""
-    refuse_lost_link(root / _APACHE)  # an empty tree would take the place of the one on the missing disk
+    refuse_lost_link(root / _APACHE)  # Otherwise an empty tree would replace the one on the unmounted disk.
     return next((entry.name for entry in sorted(root.iterdir()) if _is_apaches(entry)), "")
 
 
 def _is_apaches(path: Path) -> bool:
-    """Whether it is a snapshot or a log of such a server; other programs have files log.1, too."""
+    """Return whether `path` is a snapshot or log of Apache's. Other programs also have files named log.1."""
     if _APACHE_LOG.fullmatch(path.name) and path.is_file():
         with path.open("rb") as file:
             return file.read(len(_APACHE_LOG_MAGIC)) == _APACHE_LOG_MAGIC
@@ -331,14 +339,17 @@ def _is_apaches(path: Path) -> bool:
 
 
 def _is_others(path: Path) -> bool:
-    """Whether there is a file, or a directory with something in it, that zkstore has not made."""
+    """Return whether `path` is a file, or a directory that contains something zkstore did not create."""
     if not path.is_dir():
         return os.path.lexists(path)
     return not all(_IN_THEM.fullmatch(entry.name) for entry in path.iterdir())
 
 
 def _refuse_entangled(directory: DataDirectory) -> None:
-    """The log directory may lie in the data directory, or around it, but not in what is moved or replaced there."""
+    """Reject a log directory that overlaps with the parts of the data directory that get moved or replaced.
+
+    Apart from that, either directory may contain the other.
+    """
     if directory.log_root == directory.root:
         return
     root, log_root = (Path(os.path.realpath(path)) for path in (directory.root, directory.log_root))
@@ -352,7 +363,7 @@ def _refuse_entangled(directory: DataDirectory) -> None:
 
 
 def _is_log_itself(root: Path, log_directory: Path) -> bool:
-    """Whether the log directory is set to the place where the log lies by default."""
+    """Return whether the log directory is set to the log's default location."""
     try:
         return (root / "log" / "data.mdb").exists() and (root / "log").samefile(log_directory)
     except OSError:
@@ -360,7 +371,7 @@ def _is_log_itself(root: Path, log_directory: Path) -> bool:
 
 
 def _is_same(one: Path, other: Path) -> bool:
-    """Whether two names are of one directory, as where a volume is mounted at two places."""
+    """Return whether two paths name the same directory, as when a volume is mounted twice."""
     try:
         return one.samefile(other)
     except OSError:

@@ -1,10 +1,10 @@
-"""Moves and removes directories so that a crash leaves no half of one, also where they cannot be renamed.
+"""Crash-safe moving and removal of directories, including those that cannot be renamed.
 
-overlayfs refuses to rename a directory that came with a container's image (EXDEV), and no system renames one to another
-disk. Such a directory goes file by file. A note beside it says meanwhile that it is going, and where to, so that
-`finish` can do the rest after a crash:
+overlayfs refuses to rename a directory that came with a container image (EXDEV), and no system can rename across file
+systems. Such a directory is moved file by file. A marker beside it records the move, so that `finish` can complete it
+after a crash:
 
-    NAME.zkstore-move    the target, relative to the note; empty if the directory is being removed
+    NAME.zkstore-move    the target, relative to the marker; empty if the directory is being removed
 """
 
 from __future__ import annotations
@@ -29,23 +29,23 @@ def move(source: Path, target: Path) -> None:
 def discard(source: Path, trash: Path) -> None:
     """Like `move`, for a directory that the caller will remove at `trash`. It may be removed at once instead."""
     if not _rename(source, trash):
-        _go_by_files(source, "")  # To move a file out of an image is to copy it.
+        _go_by_files(source, "")  # Moving a file out of a container image would copy it.
 
 
 def is_going(path: Path) -> bool:
-    """Whether a directory is being moved or removed, so that any of its files may be missing."""
+    """Return whether a directory is being moved or removed, so that any of its files may be missing."""
     return _note_of(path).exists()
 
 
 def finish(parent: Path) -> None:
-    """Complete what a crash or an error has interrupted in a directory that this process owns. Raises StorageError."""
+    """Complete interrupted moves in `parent`, which this process must own. Raises StorageError."""
     with translating(parent):
         for note in list(parent.glob(f"*{_NOTE}")):
             _carry_out(note)
 
 
 def _rename(source: Path, target: Path) -> bool:
-    """False if the system cannot do that in one step."""
+    """Rename `source`, or return False if the system cannot do that in one step."""
     try:
         source.rename(target)
     except OSError as error:
@@ -65,7 +65,7 @@ def _go_by_files(source: Path, target: str) -> None:
 
 
 def _carry_out(note: Path) -> None:
-    """Each step can be repeated."""
+    """Perform the move that a marker describes. Every step is idempotent."""
     source, target = note.with_name(note.name.removesuffix(_NOTE)), os.fsdecode(note.read_bytes())
     if os.path.lexists(source):
         if target:
@@ -74,11 +74,11 @@ def _carry_out(note: Path) -> None:
             shutil.rmtree(source)
     sync_directory(note.parent)
     note.unlink()
-    sync_directory(note.parent)  # Else a power cut may bring the note back, for a new directory of the same name.
+    sync_directory(note.parent)  # Otherwise a power cut could revive the marker, for a new directory of the same name.
 
 
 def _move_by_files(source: Path, target: Path) -> None:
-    """Each file is on disk at the target before it leaves the source."""
+    """Move recursively. Each file is synced at the target before it is removed from the source."""
     if source.is_dir() and not source.is_symlink():
         target.mkdir(mode=0o700, exist_ok=True)
         sync_directory(target.parent)

@@ -1,4 +1,4 @@
-"""Files and directories for the owner alone, on disk when a call returns; and the system's errors as StorageErrors."""
+"""Durable operations on owner-only files and directories, and the translation of OSError to StorageError."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ DENIED_CODES: Final = (errno.EACCES, errno.EPERM)
 _LOST_CODES: Final = frozenset(
     {errno.EIO, errno.ENODATA, errno.EBADMSG, errno.ENOENT, errno.EISDIR, *system.DAMAGE_CODES}
 )
-"""Answers to a read by which a disk says that it has not got what was written: a bad sector, a checksum that does not
-fit, a file that has gone."""
+"""The read errors that mean the data is lost: a bad sector, a checksum mismatch, or a missing file."""
 
 
 def make_directory(path: Path) -> None:
-    """`path` exists and so do its parents, each for the owner alone, and that survives a loss of power."""
+    """Create `path` and its missing parents for the owner only, and sync each new entry."""
     missing = []
     try:
         while not path.exists():
@@ -44,7 +43,7 @@ def make_directory(path: Path) -> None:
 
 
 def refuse_lost_link(path: Path) -> None:
-    """Raise DirectoryUnusableError if `path` is a link to where nothing is: mostly to a disk that is not mounted."""
+    """Raise DirectoryUnusableError if `path` is a dangling symlink, which usually means an unmounted disk."""
     if path.is_symlink() and not path.exists():
         raise DirectoryUnusableError(
             f"this is a link to {path.readlink()}, and nothing is there",
@@ -54,25 +53,25 @@ def refuse_lost_link(path: Path) -> None:
 
 
 def private(path: str, flags: int) -> int:
-    """An `opener` for `open`: a new file is for its owner alone, whatever the umask allows."""
+    """An `opener` for `open` that creates files with mode 0600, whatever the umask allows."""
     return os.open(path, flags | os.O_CLOEXEC, 0o600)
 
 
 def sync_directory(path: Path) -> None:
-    """The names in a directory survive a loss of power, if its file system can sync directories."""
+    """Fsync a directory, if its file system supports that, so that its entries survive a power cut."""
     failpoints.hit("directory.sync")
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         system.sync_all(descriptor)
     except OSError as error:
-        if error.errno not in system.UNSUPPORTED_CODES:  # SMB and FUSE write directories in their own way.
+        if error.errno not in system.UNSUPPORTED_CODES:  # SMB and FUSE may not support an fsync of a directory.
             raise
     finally:
         os.close(descriptor)
 
 
 def sync_file(path: Path) -> None:
-    """A file's content survives a loss of power; its name needs `sync_directory`."""
+    """Fsync a file's content. Its directory entry needs `sync_directory`."""
     failpoints.hit("file.sync")
     descriptor = os.open(path, os.O_RDONLY)
     try:
@@ -82,9 +81,9 @@ def sync_file(path: Path) -> None:
 
 
 def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> None:
-    """A small file has this content, or after a crash its old one, never half of it. Raises StorageError.
+    """Replace a small file atomically and durably. Raises StorageError.
 
-    It is for its owner alone, or has the owner and the mode of the file `like`.
+    The new file is accessible to its owner only, or gets the owner and mode of the file `like`.
     """
     draft = path.with_name(f".{path.name}.draft")
     try:
@@ -108,19 +107,19 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
 
 
 def bytes_below(path: Path) -> int:
-    """Disk space taken by all files below a directory; sparse files count what they take."""
+    """Return the disk space that all files below a directory use. Sparse files count by allocated blocks."""
     total = 0
-    for folder, folders, files in os.walk(path):  # which passes over a folder that is removed meanwhile
+    for folder, folders, files in os.walk(path):  # os.walk skips a directory that is removed concurrently.
         for name in (*folders, *files):
             try:
                 total += Path(folder, name).lstat().st_blocks * 512
             except FileNotFoundError:
-                continue  # removed meanwhile
+                continue  # removed concurrently
     return total
 
 
 def translated(error: OSError, where: Path) -> StorageError:
-    """The StorageError that stands for an OSError."""
+    """Return the StorageError that corresponds to an OSError."""
     if error.errno in FULL_CODES:
         return disk_full(where)
     if error.errno in DENIED_CODES:
@@ -135,7 +134,7 @@ def translated(error: OSError, where: Path) -> StorageError:
 
 
 def unreadable(error: OSError, damage: DamageError) -> StorageError:
-    """Why a file could not be read: `damage`, if the disk has lost it; anything else says nothing of what is there."""
+    """Return the error for a failed read: `damage` if the data is lost, and otherwise an ordinary StorageError."""
     if error.errno in _LOST_CODES:
         return damage
     where = Path(str(damage.where or error.filename))
@@ -144,7 +143,7 @@ def unreadable(error: OSError, damage: DamageError) -> StorageError:
 
 @contextmanager
 def translating(where: Path) -> Iterator[None]:
-    """Raise each OSError of the block as a StorageError."""
+    """Raise any OSError in the block as a StorageError."""
     try:
         yield
     except OSError as error:
@@ -152,7 +151,7 @@ def translating(where: Path) -> Iterator[None]:
 
 
 def memory_gone(where: Path) -> StorageError:
-    """The error for a lack of memory, with advice."""
+    """Return the out-of-memory error, with advice."""
     return StorageError(
         "no memory is left",
         where=where,
@@ -161,7 +160,7 @@ def memory_gone(where: Path) -> StorageError:
 
 
 def disk_full(where: Path) -> DiskFullError:
-    """The error for a full disk, with advice."""
+    """Return the disk-full error, with advice."""
     return DiskFullError(
         "no space left on the disk", where=where, advice="Free some space; what was written before is intact"
     )
@@ -178,6 +177,6 @@ def unusable(path: Path, error: OSError) -> StorageError:
 
 
 def advice_on(error: OSError, otherwise: str) -> str:
-    """Advice on a directory that cannot be written. Its owner does not matter where no user may write."""
+    """Return advice for an unwritable directory. On a read-only file system, changing the owner would not help."""
     is_read_only = error.errno == errno.EROFS
     return "Mount its disk or volume for writing, or name another directory" if is_read_only else otherwise

@@ -1,11 +1,11 @@
-"""One LMDB environment: opening, growing, and LMDB's errors as StorageErrors.
+"""A wrapper around an LMDB environment that opens it, grows its map, and translates its errors to StorageErrors.
 
-Every write goes through `Environment.write`, whose argument can be run again: where LMDB's map turns out too small,
-the batch is aborted, the map doubled and the batch run anew. The map is address space, not disk, and bounded by
-nothing but the disk. Growing it moves it, so no view may be open meanwhile: views are short and take turns with it.
+Writes go through `Environment.write`, whose callback must be repeatable: if the map is full, the batch is aborted, the
+map is doubled and the batch runs again. The map is address space, not disk space, and only the disk limits it. Growing
+the map moves it, so no read view may be open at that time. Views are therefore short, and share a lock with growing.
 
-A write that fails, for want of space or otherwise, leaves what was there before: LMDB writes to free pages only, and
-its last step alone, the meta page, makes them count.
+A failed write leaves the previous state intact. LMDB writes only to free pages, and they take effect only with its last
+step, the write of the meta page.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from zkstore.storage.durable_files import translated as system_error
 from zkstore.storage.lmdb_file import structure
 
 MAP_BYTES: Final = 256 << 20
-"""Address space mapped at first; doubled as needed."""
+"""The initial size of the map. It is doubled as needed."""
 
 _NEARLY_FULL_BYTES: Final = 1 << 20
 
 _DAMAGE: Final = (
     lmdb.CorruptedError,
-    lmdb.CursorFullError,  # deeper than any tree grows
-    lmdb.IncompatibleError,  # a database with flags that it was not made with
+    lmdb.CursorFullError,  # a B+tree that is deeper than any real one
+    lmdb.IncompatibleError,  # a database whose flags differ from those it was created with
     lmdb.InvalidError,
-    lmdb.NotFoundError,  # a database that should be there
+    lmdb.NotFoundError,  # a database is missing
     lmdb.PageNotFoundError,
     lmdb.VersionMismatchError,
 )
@@ -56,16 +56,16 @@ T = TypeVar("T")
 class Environment:
     """An open LMDB environment with named databases.
 
-    `shared` says whether views and batches may meet (the log). Without it one caller at a time has the environment
-    (checkpoint, snapshots).
+    Args:
+        shared: views and batches may run concurrently, as in the log. Otherwise only one caller at a time may use
+            the environment, as with the checkpoint and snapshots.
+        checks_pages: check the file's structure before LMDB opens it; see `structure`.
+        syncs_batches: fsync each batch. Otherwise the caller must call `sync` to make its writes durable.
 
-    Without `syncs_batches` the caller must `sync` what is to survive a loss of power.
+    Attributes:
+        is_blank: the environment is read-only, and its databases were never created.
 
-    With `checks_pages` the file's structure is looked at before LMDB trusts it; see `structure`.
-
-    `is_blank` means that an environment opened for reading was left before its databases were made.
-
-    Raises DamageError where the files are not what LMDB wrote, DiskFullError, and StorageError for the rest.
+    Raises DamageError if the files are corrupt, DiskFullError, and StorageError for other failures.
     """
 
     def __init__(
@@ -105,10 +105,10 @@ class Environment:
                 mode=0o600,
                 readonly=read_only,
                 create=False,
-                lock=False,  # see `_Views`
+                lock=False,  # see `_ReadViews`
                 readahead=readahead,
                 sync=syncs_batches,
-                # With meminit=False pages would hold whatever this process's memory did before, passwords included.
+                # Keep meminit on. Without it, pages would contain old memory of this process, including passwords.
             )
         except lmdb.Error as error:
             raise translated(error, path) from error
@@ -133,7 +133,7 @@ class Environment:
             raise
 
     def close(self) -> None:
-        """Unmap the files; whatever was written stays. Closing twice is harmless."""
+        """Unmap and close the files. Closing twice is harmless."""
         if self._descriptor >= 0:
             self._lengthen()
         self._env.close()
@@ -142,9 +142,9 @@ class Environment:
             self._descriptor = -1
 
     def write(self, change: Callable[[Any], T]) -> T:
-        """Run `change` in one write batch; when this returns, what it did is on disk, all of it. Else none of it is.
+        """Run `change` in one atomic write batch, which is durable when this returns.
 
-        `change` may be run more than once. Raises DiskFullError, StorageError and what `change` raises.
+        `change` may run more than once. Raises DiskFullError, StorageError and whatever `change` raises.
         """
         self.refuse_distrusted()
         with self._writing:
@@ -163,16 +163,16 @@ class Environment:
                     raise translated(error, self.path) from error
 
     def distrust(self) -> None:
-        """Refuse every further write: what is on disk is unknown, so nothing can be added to it."""
+        """Reject all further writes, because the state on disk is unknown."""
         self._is_trusted = False
 
     @property
     def is_trusted(self) -> bool:
-        """Whether it is known what is on disk."""
+        """Whether the state on disk is known, so that writes are allowed."""
         return self._is_trusted
 
     def begin(self) -> Any:
-        """A write batch that outlives one call; the caller handles LMDB's errors (`translated`) and `grow`s."""
+        """Begin a write batch that outlives this call. The caller must translate LMDB's errors and `grow` the map."""
         try:
             failpoints.hit("environment.begin", lmdb_error)
             return self._env.begin(write=True)
@@ -181,7 +181,7 @@ class Environment:
 
     @contextmanager
     def view(self) -> Iterator[Any]:
-        """A read view. Keep it short where `shared`: other readers wait for it, see `_Views`."""
+        """Yield a read view. If the environment is `shared`, keep it short, because other readers wait for it."""
         try:
             with self._env.begin() if self._views is None else self._views.newest() as view:
                 yield view
@@ -198,43 +198,43 @@ class Environment:
             raise translated(error, self.path) from error
 
     def _unread(self) -> AbstractContextManager[None]:
-        """Keeps all views closed while it is held."""
+        """Return a context manager that closes all views and keeps readers out."""
         return nullcontext() if self._views is None else self._views.none()
 
     @property
     def map_bytes(self) -> int:
-        """Address space mapped now."""
+        """The current size of the map."""
         size: int = self._env.info()["map_size"]
         return size
 
     def bytes_in(self, view: Any, database: bytes) -> int:
-        """Bytes of the pages that a database uses; the file is larger by the pages that wait for reuse."""
+        """Return the size of the pages that a database uses. The file also contains free pages."""
         stat = view.stat(self.databases[database])
         pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return pages * int(stat["psize"])
 
     def sync(self, haste: large_files.Haste) -> None:
-        """All that was written is on disk when this returns. Raises DiskFullError, GivenUpError and StorageError."""
+        """Fsync everything that was written. Raises DiskFullError, GivenUpError and StorageError."""
         file = self.path / "data.mdb"
         with translating(file):
             large_files.sync(self._descriptor, file, haste)
 
     def begin_sync(self) -> None:
-        """Have the disk begin with what was committed. Raises DiskFullError and StorageError."""
+        """Start the writeback of committed pages, without waiting for it. Raises DiskFullError and StorageError."""
         with translating(self.path / "data.mdb"):
             system.begin_writeback(self._descriptor)
 
     def copy_to(self, file: Path, haste: large_files.Haste) -> int:
-        """A compact copy of the whole environment in a new file; its CRC-32. It is on disk when this returns.
+        """Write and sync a compacted copy of the environment, and return its CRC-32.
 
-        The interpreter stays free for other threads, and unless there is `haste` the disk, too (`large_files`). Raises
+        Other threads keep running, and the writes are paced until `urgency` is set; see `paced_io`. Raises
         DiskFullError, GivenUpError, StorageError and OSError.
         """
         failures: list[lmdb.Error] = []
         source, sink = os.pipe()
 
         def send() -> None:
-            """Ends early if the reading end is closed."""
+            """Copy the environment into the pipe. This ends early if the reading end is closed."""
             try:
                 failpoints.hit("snapshot.copy", lmdb_error)
                 self._env.copyfd(sink, compact=True)
@@ -257,11 +257,11 @@ class Environment:
     def _open_databases(self, names: tuple[bytes, ...], read_only: bool) -> dict[bytes, Any]:
         if read_only:
             return {name: self._env.open_db(name, create=False) for name in names}
-        with self._env.begin(write=True) as batch:  # one for all, so that a crash leaves all of them or none
+        with self._env.begin(write=True) as batch:  # One batch, so that a crash leaves all of them or none.
             return {name: self._env.open_db(name, txn=batch) for name in names}
 
     def refuse_distrusted(self) -> None:
-        """Raises StorageError where nothing may be written any more."""
+        """Raise StorageError if an earlier write failed, or if the file has been deleted."""
         if not self._is_trusted:
             raise StorageError(
                 "nothing is written any more, since the disk failed", where=self.path, advice="Start the server again"
@@ -275,10 +275,10 @@ class Environment:
             )
 
     def _refuse_truncated(self, file: Path) -> None:
-        """A file that ends before a page in use would kill the process on first touch, by SIGBUS.
+        """Raise DamageError if the file ends before a page in use. Touching that page would kill the process by SIGBUS.
 
-        It may well end before its last page: one that a batch has taken and freed again is counted, but not written.
-        So a child process has to find out.
+        A valid file may end before its last page, because a page that a batch allocated and freed again is counted but
+        not written. So a child process has to tell the two cases apart.
         """
         file_bytes, needed = file.stat().st_size, self._needed_bytes()
         if file_bytes < needed:
@@ -289,7 +289,7 @@ class Environment:
                 raise DamageError(message, where=file) from error
 
     def _lengthen(self) -> None:
-        """Extend the file to its last page, so that the next opening needs no child process."""
+        """Extend the file to its last page, so that the next open needs no child process."""
         needed = self._needed_bytes()
         with suppress(OSError):
             if os.fstat(self._descriptor).st_size < needed:
@@ -301,10 +301,10 @@ class Environment:
 
 
 def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
-    """An environment with empty databases, under its name only when all of it is on disk.
+    """Create an environment with empty databases under a temporary name, and rename it once it is synced.
 
-    LMDB itself writes the first meta pages of a new file without a sync: a loss of power would leave a file of zeros,
-    which LMDB refuses ever after. Raises lmdb.Error and StorageError.
+    LMDB writes the first meta pages of a new file without an fsync. A power cut would leave a file of zeros, which LMDB
+    could never open again. Raises lmdb.Error and StorageError.
     """
     draft = file.with_name(f".{file.name}.draft")
     with translating(file):
@@ -323,18 +323,18 @@ def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
 
 
 def lmdb_error(code: int) -> lmdb.Error:
-    """What LMDB raises where the system answers with that error."""
+    """Return the exception that LMDB raises for this errno."""
     kind = {errno.ENOSPC: lmdb.DiskError, errno.ENOMEM: lmdb.MemoryError}.get(code, lmdb.Error)
     return kind(f"mdb_env: {os.strerror(code)}")
 
 
 def translated(error: lmdb.Error, where: Path) -> StorageError:
-    """The StorageError that stands for an error of LMDB."""
+    """Return the StorageError that corresponds to an LMDB error."""
     text = str(error)
     if isinstance(error, lmdb.DiskError) or any(os.strerror(code) in text for code in FULL_CODES):
         return disk_full(where)
     if os.strerror(errno.EIO) in text and shutil.disk_usage(where).free < _NEARLY_FULL_BYTES:
-        return disk_full(where)  # LMDB's words for a write that was cut short
+        return disk_full(where)  # LMDB reports a short write as EIO.
     if isinstance(error, lmdb.MemoryError):
         return memory_gone(where)
     if isinstance(error, _DAMAGE):
@@ -342,19 +342,19 @@ def translated(error: lmdb.Error, where: Path) -> StorageError:
     return StorageError(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")
 
 
-# --- read views, without LMDB's list of readers -------------------------------------------------------
+# --- read views, without LMDB's reader table ----------------------------------------------------------
 #
-# LMDB would keep that list in a mapped file and write to it for each view. Some file systems need space to overwrite
-# data (btrfs, ZFS, XFS once a file was copied); when they are full, such a write ends the process with a signal. So
-# LMDB gets no such file, and `_Views` does its work.
+# LMDB keeps its reader table in a mapped file, and writes to it for each view. Some file systems need free space to
+# overwrite data (btrfs, ZFS, and XFS once a file was copied). When they are full, such a write kills the process with a
+# signal. So LMDB runs without that file, and `_ReadViews` does the locking instead.
 #
-# A batch may write on pages that were freed two batches before, so no reader may still use the state of that time. A
-# view must not begin during a commit, or it would see half a meta page. So the writer makes each new view between two
-# batches, and readers take turns with the newest one. They never wait for a batch.
+# There are two rules. A batch may reuse pages that were freed two batches earlier, so no reader may still be using that
+# state. And a view must not begin during a commit, or it could see a torn meta page. So the writer creates each view
+# between two batches, and readers take turns with the newest one. They never wait for a batch.
 
 
 class _Views:
-    """`begin` makes a view of what was committed last. All methods may raise lmdb.Error."""
+    """Shares the newest read view among readers. `begin` creates a view. All methods may raise lmdb.Error."""
 
     def __init__(self, begin: Callable[[], Any]) -> None:
         self._begin = begin
@@ -363,8 +363,7 @@ class _Views:
 
     @contextmanager
     def newest(self) -> Iterator[Any]:
-        """A view of what the last batch has left. Keep it short: the next reader waits for it, and so does the batch
-        after next."""
+        """Yield a view of the last commit. Keep it short: the next reader waits, and so does the batch after next."""
         with self._turn:
             yield self._exchanged()
 
@@ -375,12 +374,12 @@ class _Views:
                 self._exchanged()
 
     def after_batch(self) -> None:
-        """Make a new view. Call it after a commit and before the next batch begins."""
+        """Create a new view. Call this after a commit and before the next batch begins."""
         self._newest = self._begin()
 
     @contextmanager
     def none(self) -> Iterator[None]:
-        """Keep readers out for the length of the block. No batch may be open."""
+        """Keep readers out for the duration of the block. No batch may be open."""
         with self._turn:
             self._exchanged().abort()
             try:

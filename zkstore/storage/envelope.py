@@ -1,13 +1,13 @@
-"""The envelope in which the log stores a segment, in its journal and in its table:
+"""The header that the log puts before each segment, both in the journal and in the segment table.
 
-    key          16 bytes   of the log's generation when it was written (`journal_key`)
-    prev_zxid     8         the segment's own, like the next
-    crc           4
-    bytes         4         length of the segment, which follows the envelope
-    check         4         CRC-32 of all before
+    key          16 bytes   the journal's generation at the time of writing (`journal_generation`)
+    prev_zxid     8         copied from the segment
+    crc           4         copied from the segment
+    bytes         4         the length of the segment, which follows the envelope
+    check         4         CRC-32 of the preceding fields
 
-All integers are big-endian. Of all this the length alone is read: where rows stand one after another, it tells where
-the next one begins. The segment checks itself.
+All integers are big-endian. Only the length is ever read, to find the next row in a journal record. The segment has its
+own checksum.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ ENVELOPE_BYTES: Final = _FIELDS.size + _CHECK.size
 
 
 def wrap(segment: Segment, key: bytes) -> bytes:
-    """What the log stores, a *row*: the segment in its envelope."""
+    """Return the *row* that the log stores: the envelope followed by the segment."""
     fields = _FIELDS.pack(key, segment.prev_zxid, segment.crc, len(segment.data))
     return b"".join((fields, _CHECK.pack(crc32(fields)), segment.data))
 
 
 def unwrap(stored: bytes) -> bytes:
-    """The segment's bytes, unchecked."""
+    """Return the segment's bytes without verifying them."""
     return stored[ENVELOPE_BYTES:]
 
 
 def row_bytes(rows: bytes, at: int) -> int:
-    """The length of the row that begins there, its envelope included."""
+    """Return the length of the row at offset `at`, including its envelope."""
     return ENVELOPE_BYTES + int(_FIELDS.unpack_from(rows, at)[3])

@@ -1,4 +1,4 @@
-"""The records of the few facts that a `log.Log` keeps besides its segments, and a way to read them after damage."""
+"""The metadata records that a `log.Log` keeps beside its segments, and a reader for the metadata of a damaged log."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from zkstore.storage.env import Environment
 
 
 class Epochs(NamedTuple):
-    """Zab's two promises: the newest epoch proposed to this server that it accepted, and the one it follows."""
+    """Zab's acceptedEpoch and currentEpoch: the newest epoch that this server accepted, and the one that it follows."""
 
     accepted: int
     current: int
 
 
 class LogFacts(NamedTuple):
-    """What a log says besides its segments."""
+    """The metadata that is carried over from a damaged log."""
 
     epochs: Epochs
     ensemble_id: bytes | None
 
 
 class ForgottenNote(NamedTuple):
-    """That a znode's past was forgotten, or that of all below it, too.
+    """Records that `forget` erased the old versions of a znode, or of its whole subtree.
 
     Attributes:
-        path: as text, whatever bytes are no UTF-8 replaced.
-        as_of_zxid: up to there versions were past.
-        versions: how many were forgotten.
-        who: the identity that asked for it, as text.
+        path: the path as text, with invalid UTF-8 replaced.
+        as_of_zxid: versions that had been replaced by this zxid were erased.
+        versions: how many versions were erased.
+        who: the identity that requested it, as text.
     """
 
     time_ms: int
@@ -44,7 +44,7 @@ class ForgottenNote(NamedTuple):
 
 
 class LastOrder(NamedTuple):
-    """An order to forget (`model.forget_orders`), by its txn and name, and the report of what was done."""
+    """A completed forget request (`model.forget_orders`): the zxid of its txn, its name, and its report."""
 
     zxid: int
     name: str
@@ -52,7 +52,7 @@ class LastOrder(NamedTuple):
 
 
 def read_facts(path: Path) -> LogFacts:
-    """What a log that may be damaged says besides its segments. Raises StorageError where that cannot be read."""
+    """Read the metadata of a log that may be damaged. Raises StorageError if it is unreadable."""
     env = Environment(path, (b"segments", b"meta"), shared=True, read_only=True)
     try:
         if env.is_blank:

@@ -1,11 +1,12 @@
-"""Erasing old versions of znodes from a whole data directory: the log, the checkpoint, the snapshots.
+"""The storage side of `forget`: erases old versions of znodes from a data directory, in three steps.
 
-    the checkpoint   is made anew as it is: it holds today's data, but its file may have more
-    the log          goes first of those that change; from then on history tells that something was forgotten
-    the snapshots    follow; until then those of the renewed part do not fit the log, and the past cannot be seen there
+1. The checkpoint is rewritten with the same content. It holds only current data, but its free pages may hold more.
+2. The log is rewritten. From then on, the history shows that something was erased.
+3. The snapshots are rewritten. Until then, those within the rewritten range do not match the log, and the history
+   cannot be read there.
 
-A server starts from the checkpoint, and the log after it, neither of which ever changes in what it says. So a crash
-at any moment costs nothing, and the same order given again finishes what was begun.
+A server starts from the checkpoint and the log after it, and the content of neither changes. So a crash at any point
+loses nothing, and repeating the request completes the work.
 """
 
 from __future__ import annotations
@@ -46,15 +47,15 @@ _SLICE: Final = 500
 
 
 class Forgotten(NamedTuple):
-    """What was done.
+    """The result of `forget`.
 
     Attributes:
-        as_of_zxid: everything that was past there is forgotten.
-        versions: how many were forgotten; for an order given to servers, including those before a crash.
-        was_there: whether history has ever heard of such a znode.
-        is_hidden: the log's CRCs tell nothing of them.
-        still_there: znodes whose data today is what it was in a version that was forgotten.
-        copies: directories beside the data that speak of such a znode, and were left alone.
+        as_of_zxid: all versions that had been replaced by this zxid are erased.
+        versions: how many were erased. For a request sent to servers, this includes those erased before a crash.
+        was_there: whether the znode appears anywhere in the history.
+        is_hidden: whether the log's CRCs reveal nothing about the erased data.
+        still_there: znodes whose current data equals that of an erased version.
+        copies: damaged snapshots, and other directories that mention the znode. They were left unchanged.
     """
 
     as_of_zxid: int
@@ -68,11 +69,11 @@ class Forgotten(NamedTuple):
 def forget(
     store: Store, order: ForgetOrder, past_zxid: int = 0, *, may_go_on: Callable[[], bool] = lambda: True
 ) -> Forgotten | None:
-    """Take all past versions out of a store whose checkpoint is not written or copied meanwhile. Appends may go on.
+    """Erase the requested versions from a store. Appends may continue, but checkpoints and snapshots must not run.
 
-    Returns None and changes nothing if the checkpoint does not yet show what was past at the order's zxid, or at
-    `past_zxid`: write another checkpoint, and try again. Raises DamageError, DiskFullError and StorageError, also soon
-    after `may_go_on` says no.
+    Returns None and changes nothing if the checkpoint is too old for the request's zxid or for `past_zxid`. In that
+    case, write another checkpoint and try again. Raises DamageError, DiskFullError and StorageError. It also raises
+    StorageError soon after `may_go_on` returns False.
     """
     log, directory = store.log, store.directory
     mark = store.checkpoint.mark()
@@ -89,7 +90,7 @@ def forget(
     rechaining.follow(versions, log.read(log.start.zxid))
     go_on = _Going(may_go_on, directory.root)
     _renew_checkpoint(directory, go_on)
-    store.take_snapshot()  # So that there is a second way back all the time.
+    store.take_snapshot()  # This ensures that there is a fallback for the checkpoint at all times.
     _renew_log(log, versions, joint, order, go_on)
     damaged = _renew_snapshots(store, versions, go_on)
     return Forgotten(
@@ -103,15 +104,17 @@ def forget(
 
 
 def _known_committed(log: Log, zxid: int) -> int:
-    """What was known to be committed when the segment that ends there was proposed."""
-    # Where the log begins with the checkpoint, its tree came from elsewhere, and brought no past.
+    """Return the newest zxid that was known to be committed when the segment ending at `zxid` was proposed."""
+    # If the log starts at the checkpoint, the tree was installed from elsewhere and came without history.
     segment = next(log.read(zxid - 1), None) if zxid > log.start.zxid else None
     return zxid if segment is None else segment.digest_zxid
 
 
 def _joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
-    """The end of the first segment that names no tree of before: the same in the logs of all servers. None where there
-    is none yet."""
+    """Return the end of the first segment whose digest is of `as_of_zxid` or later, or None if there is none yet.
+
+    All servers find the same position in their logs.
+    """
     if log.start.zxid >= as_of_zxid:
         return log.start
     for segment in log.read(as_of_zxid - 1):
@@ -121,14 +124,14 @@ def _joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
 
 
 def _noted(log: Log, order: ForgetOrder) -> int:
-    """How many versions were forgotten by the same order before."""
+    """Return how many versions earlier runs of the same request have erased."""
     if not order.zxid:
         return 0
     return sum(note.versions for note in log.forgotten if note.as_of_zxid == order.zxid)
 
 
 class _Going:
-    """Called now and then, it raises StorageError once something may not go on."""
+    """A callback for long loops. It raises StorageError once `may_go_on` returns False."""
 
     def __init__(self, may_go_on: Callable[[], bool], where: Path) -> None:
         self._may_go_on = may_go_on
@@ -142,10 +145,10 @@ class _Going:
 
 
 def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrder) -> Forgotten:
-    """Like `forget`, in a data directory that no server uses.
+    """Like `forget`, for a data directory that no server is using. Raises StorageError.
 
-    For a standalone server it writes the order into the tree, as a client would. A member of an ensemble writes
-    nothing by itself, so what it holds must have been past a while before it stopped. Raises StorageError.
+    For a standalone server, this writes the request into the tree, as a client would. An ensemble member cannot write
+    on its own, so the versions must have been replaced a while before it stopped.
     """
     store = Store.open(directory, log_directory=log_directory)
     note: CleanNote | None = None
@@ -177,7 +180,7 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
 
 
 def _before_the_log(store: Store, wanted: Wanted) -> Iterator[tuple[bytes, bytes]]:
-    """The znodes that are as they were when the log began, in the oldest image since."""
+    """Yield the matching znodes of the oldest intact snapshot that are unchanged since the start of the log."""
     start_zxid = store.log.start.zxid
     if not start_zxid:
         return
@@ -218,7 +221,7 @@ def _renew_log(
         return change(segment)
 
     def facts() -> dict[bytes, object]:
-        """The facts that the log is to have after this."""
+        """Return the metadata entries that the rewritten log gets."""
         found: dict[bytes, object] = {}
         if change.renewed is not None:
             after, before = change.renewed
@@ -237,7 +240,7 @@ def _renew_log(
 
 
 def _renew_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], None]) -> list[str]:
-    """Returns which of them are damaged, and were left alone."""
+    """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
     draft, renewed = store.snapshots.path / DRAFT, store.log.renewed
     for snapshot in store.snapshots.all():
@@ -253,11 +256,11 @@ def _renew_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], N
     return damaged
 
 
-# --- beside the data ------------------------------------------------------------------------------
+# --- other copies of the data ---------------------------------------------------------------------
 
 
 def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
-    """Directories beside the data, such as quarantined ones, whose files contain the path."""
+    """Yield the directories beside the data, such as quarantined ones, whose files contain the path."""
     own = {directory.log, directory.tree, directory.snapshots}
     for root in directory.roots:
         for entry in sorted(root.iterdir()):
@@ -266,7 +269,7 @@ def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
 
 
 def _mentions(file: Path, path: bytes) -> bool:
-    """Whether a path stands in a file; half of a long one is enough, as it may go on elsewhere."""
+    """Return whether a file contains the path. Half of a long path is enough, as it may be split across pages."""
     half = len(path) // 2
     parts = (path[:half], path[half:]) if len(path) >= _HALVES_FROM else (path,)
     if not file.is_file():
@@ -281,11 +284,11 @@ def _mentions(file: Path, path: bytes) -> bool:
     return False
 
 
-# --- of a server that is alone, and stopped -------------------------------------------------------
+# --- writing to a stopped standalone server -------------------------------------------------------
 
 
 def _write_order(store: Store, tree: Tree, order: ForgetOrder) -> str:
-    """The order, with the znode of random data that comes and goes, and one txn after it; its name."""
+    """Log the request, together with its scratch znode of random data, and one more txn. Return its name."""
     name, time_ms = secrets.token_hex(8), order.time_ms
 
     def create(path: bytes, data: bytes) -> CreateTxn:

@@ -1,9 +1,9 @@
-"""Old history, kept aside when a tree from elsewhere or a new ensemble does not continue the log.
+"""Archives the old history when an installed tree or a new ensemble does not continue the log.
 
-past-2026-11-24T20-45-12/     what was before a whole tree came; the oldest ones go where all take more than history may
-former-2026-11-24T20-45-12/   what was there before the user asked to begin anew; it stays
+    past-2026-11-24T20-45-12/     from before a snapshot sync; the oldest are removed to fit the history budget
+    former-2026-11-24T20-45-12/   from before the operator asked to start afresh; never removed
 
-Each is a data directory of its own: `zkstore inspect` shows it.
+Each archive is a data directory of its own, which `zkstore inspect` can read.
 """
 
 from __future__ import annotations
@@ -27,8 +27,11 @@ _MOVED: Final = ("tree", "tree.damaged", "snapshots", "clean", "format")
 
 
 def copy(directory: DataDirectory, bytes_max: int) -> Path:
-    """Copy the log and the snapshots, which must not be written meanwhile. Older copies are removed until all fit in
-    `bytes_max`, or one is left. Raises StorageError, and leaves nothing then."""
+    """Copy the log and the snapshots, which must not be written concurrently, and return the new directory.
+
+    Older copies are removed until all fit into `bytes_max`, or only the new one is left. On failure, this removes the
+    partial copy and raises StorageError.
+    """
     target = _place(directory, _PAST)
     free_bytes = bytes_max - bytes_below(directory.log) - bytes_below(directory.snapshots)
     for earlier in reversed(copies(directory)):
@@ -49,12 +52,15 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
 
 
 def copies(directory: DataDirectory) -> list[Path]:
-    """The existing copies, oldest first."""
+    """Return the existing copies, oldest first."""
     return sorted(directory.root.glob(f"{_PAST}*"))
 
 
 def move(directory: DataDirectory) -> Path | None:
-    """Move all data aside; no server may be using it. None if there is nothing. Raises StorageError."""
+    """Move all data into an archive and return it, or None if there is no data. Raises StorageError.
+
+    No server may be using the directory.
+    """
     if not directory.format.exists():
         return None
     locks = [DirectoryLock(root) for root in directory.roots]
@@ -77,7 +83,7 @@ def move(directory: DataDirectory) -> Path | None:
 
 
 def _place(directory: DataDirectory, prefix: str) -> Path:
-    """A new name: what was kept in the same second, or in the hour that clocks go through twice, stays as it is."""
+    """Return an unused name. Timestamps can repeat within a second, or when daylight saving time ends."""
     named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}"
     for number in count(2):
         if not target.exists():
@@ -87,7 +93,7 @@ def _place(directory: DataDirectory, prefix: str) -> Path:
 
 
 def _link(source: str, target: str) -> None:
-    """Snapshots never change, so a hard link will do, if the file system has them."""
+    """Hard-link a snapshot's file, which never changes, or copy it if the file system has no hard links."""
     try:
         os.link(source, target)
     except OSError:

@@ -1,13 +1,15 @@
-"""How a whole tree lies in an LMDB environment: the form that the checkpoint and every snapshot share.
+"""The tree image: the format in which the checkpoint and every snapshot store a whole tree in LMDB.
 
-    znodes  path -> record, for paths of up to 511 bytes, where LMDB's keys end
-    long    SHA-256 of the path -> length of the path, path, record, for the others
-    meta    "mark" -> what the image is of (`Mark`); "sessions" -> all sessions; "counts" -> how much it is (`Counts`),
-            with the zxid that this was true of, so that a zkstore which knows no counts may write the mark alone;
-            "overflowed" and the SHA-256 of a path -> nothing, for each znode whose counter is below zero
+    znodes  path -> record, for paths of up to 511 bytes, which is LMDB's limit for keys
+    long    SHA-256 of the path -> length of the path, path, record; for longer paths
+    meta    "mark" -> the zxid, digest and log CRC of the image (`ImageMark`)
+            "sessions" -> all sessions
+            "counts" -> `TreeCounts` and their zxid, because an older zkstore may update the mark without them
+            "overflowed" + SHA-256 of a path -> empty, for each znode whose sequence counter is negative
 
-Where there is such a znode, the image has format 2, which the first release refuses; every other image has format 1.
-The mark is written in the same batch as the znodes, so an image is of one zxid exactly, and its digest proves it.
+An image with an overflowed counter has format 2, which release 0.1.0 rejects. Every other image has format 1. The mark
+is written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's fuzzy
+snapshots, and its digest verifies that.
 """
 
 from __future__ import annotations
@@ -44,17 +46,17 @@ _KEY_BYTES_MAX: Final = 511
 _PATH_LENGTH: Final = Struct(">I")
 
 Progress = Callable[[str], None]
-"""Called often with the progress of long work. The receiver decides how much of it to show."""
+"""A callback that receives frequent progress reports. It decides how many of them to show."""
 
 
 class Mark(NamedTuple):
-    """What an image is of.
+    """Identifies the state that a tree image holds.
 
     Attributes:
-        zxid: of the last txn in it; the end of a segment.
-        digest: of the tree then.
-        crc: of the segment that ends there, which ties the image to the log; 0 at zxid 0.
-        restarts_log: the image came from elsewhere (a leader, a backup, an import): what the log holds is not its past.
+        zxid: the last txn in the image. It is always the end of a segment.
+        digest: the tree's digest at that zxid.
+        crc: the CRC of the segment that ends there, which ties the image to the log; 0 at zxid 0.
+        restarts_log: the image came from a leader, a backup or an import, so the existing log does not lead to it.
     """
 
     zxid: int
@@ -64,12 +66,12 @@ class Mark(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """The size of an image, stored so that a reader need not count it.
+    """The size of a tree image, stored so that a reader need not count.
 
     Attributes:
-        znodes: all of them, ephemeral ones included.
-        data_bytes: the lengths of all paths and data.
-        ephemerals: znodes that a session owns.
+        znodes: the number of znodes, including ephemerals.
+        data_bytes: the total length of all paths and data.
+        ephemerals: the number of znodes that a session owns.
     """
 
     znodes: int
@@ -78,12 +80,12 @@ class Counts(NamedTuple):
 
 
 def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
-    """Bring some znodes up to date; a record of None removes the znode."""
+    """Write znodes into the batch. A record of None deletes the znode."""
     short, long = env.databases[b"znodes"], env.databases[b"long"]
     _note_overflowed(env, batch, znodes)
-    ordered = sorted(znodes, key=_path_of)  # because neighbours share pages
+    ordered = sorted(znodes, key=_path_of)  # Adjacent keys share pages.
     if max(map(len, map(_path_of, znodes)), default=0) <= _KEY_BYTES_MAX and None not in map(_record_of, znodes):
-        batch.cursor(db=short).putmulti(ordered)  # as nearly always
+        batch.cursor(db=short).putmulti(ordered)  # the common case
         return
     puts: list[tuple[bytes, bytes]] = []
     for path, record in ordered:
@@ -103,7 +105,7 @@ def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, byt
 def write_mark(
     env: Environment, batch: Any, mark: Mark, sessions: dict[int, SessionRecord], counts: Counts | None = None
 ) -> None:
-    """Record what the image is of, and how much it is where that is known."""
+    """Write the image's mark and sessions, and its counts if they are known."""
     meta = env.databases[b"meta"]
     batch.put(b"sessions", msgpack.packb(sessions), db=meta)
     version = FORMAT_VERSION if _has_overflowed(env, batch) else _WITHOUT_OVERFLOWS
@@ -123,19 +125,19 @@ def _note_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes,
 
 
 def _has_overflowed(env: Environment, batch: Any) -> bool:
-    """Whether an image that is being written has a znode for which it needs format 2."""
+    """Return whether the image, as `batch` sees it, has an overflowed counter."""
     cursor = batch.cursor(db=env.databases[b"meta"])
     return bool(cursor.set_range(_OVERFLOWED)) and bytes(cursor.key()).startswith(_OVERFLOWED)
 
 
 def has_overflowed(env: Environment) -> bool:
-    """Whether an image has a znode for which it needs format 2."""
+    """Return whether an image has an overflowed sequence counter, and so needs format 2."""
     with env.view() as view:
         return _has_overflowed(env, view)
 
 
 def read_mark(env: Environment) -> Mark | None:
-    """What the image is of; None where none was finished. Raises FormatTooNewError and DamageError."""
+    """Return the image's mark, or None if the image is unfinished. Raises FormatTooNewError and DamageError."""
     if env.is_blank:
         return None
     with env.view() as view:
@@ -144,7 +146,7 @@ def read_mark(env: Environment) -> Mark | None:
 
 
 def decode_mark(content: bytes, where: Path) -> Mark:
-    """The row "mark". Raises FormatTooNewError and DamageError."""
+    """Decode the row "mark". Raises FormatTooNewError and DamageError."""
     try:
         fields = msgpack.unpackb(content)
         refuse_unknown(fields.pop("format_version"), FORMAT_VERSION, where)
@@ -154,13 +156,13 @@ def decode_mark(content: bytes, where: Path) -> Mark:
 
 
 def format_of(content: bytes) -> int:
-    """The format of an image, by its row "mark", which `decode_mark` can read."""
+    """Return the format version in the row "mark", which `decode_mark` must have accepted."""
     version: int = msgpack.unpackb(content)["format_version"]
     return version
 
 
 def decode_counts(content: bytes | None, mark: Mark) -> Counts | None:
-    """The row "counts"; None where it is not there, or of another zxid, because an older zkstore wrote the mark."""
+    """Decode the row "counts". Return None if it is missing, or stale because an older zkstore wrote the mark."""
     try:
         fields = {} if content is None else msgpack.unpackb(content)
         return Counts(**fields) if fields.pop("zxid") == mark.zxid else None
@@ -169,27 +171,27 @@ def decode_counts(content: bytes | None, mark: Mark) -> Counts | None:
 
 
 def decode_sessions(content: bytes | None) -> dict[int, SessionRecord]:
-    """The row "sessions". Raises ValueError and TypeError."""
+    """Decode the row "sessions". Raises ValueError and TypeError."""
     entries = {} if content is None else msgpack.unpackb(content, strict_map_key=False)
     return {session_id: SessionRecord(*fields) for session_id, fields in entries.items()}
 
 
 def long_item(value: bytes) -> tuple[bytes, bytes]:
-    """A value of the table "long" as path and record. Raises struct.error."""
+    """Split a value of the table "long" into path and record. Raises struct.error."""
     end = _PATH_LENGTH.size + _PATH_LENGTH.unpack_from(value)[0]
     return value[_PATH_LENGTH.size : end], value[end:]
 
 
 def long_key(path: bytes) -> bytes | None:
-    """Where the table "long" has a path; None for one that the table "znodes" has."""
+    """Return a path's key in the table "long", or None if the path fits into the table "znodes"."""
     return sha256(path).digest() if len(path) > _KEY_BYTES_MAX else None
 
 
 def load(path: Path, progress: Progress | None = None) -> tuple[Tree, Mark] | None:
-    """The tree in an image, its digest compared; None where none was finished. `progress` gets reports.
+    """Load the tree from an image and verify its digest. Return None if the image is unfinished.
 
-    Reads the file's pages, and looks at all of them, the free ones included, so that LMDB can be trusted with it then.
-    Raises FormatTooNewError and DamageError.
+    This reads the file without LMDB and checks all its pages, including the free list, so that LMDB can safely open it
+    afterwards. Raises FormatTooNewError and DamageError.
     """
     with structure.opened(path / "data.mdb") as file, collector_paused():
         if not file.tables:
@@ -232,22 +234,22 @@ def _long_rows(rows: Columns) -> Columns:
 
 
 def znodes(env: Environment) -> Iterator[tuple[bytes, bytes]]:
-    """All znodes of an image as (path, record), short paths in their order, then the long ones. Raises DamageError."""
+    """Yield all znodes as (path, record): short paths in order, then the long ones. Raises DamageError."""
     with env.view() as view:
         yield from _items(env, view)
 
 
 def sessions(env: Environment) -> dict[int, SessionRecord]:
-    """All sessions of an image."""
+    """Return all sessions of an image."""
     with env.view() as view:
         return _sessions(env, view)
 
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
-    """Keep Python's garbage collector from walking, again and again, a growing tree in which there is no garbage.
+    """Pause Python's garbage collector while a tree is built.
 
-    It took two fifths of the time to load a million znodes.
+    It would otherwise traverse the growing tree again and again without finding any garbage.
     """
     was_enabled = gc.isenabled()
     gc.disable()
@@ -259,14 +261,14 @@ def collector_paused() -> Iterator[None]:
 
 
 def damage(where: Path, zxid: int, message: str) -> DamageError:
-    """The error for an image that is not what was written."""
+    """Return the error for a corrupt image."""
     error = DamageError(f"the image of zxid {zxid:#x} is damaged: {message}", where=where)
     error.zxid = zxid
     return error
 
 
 def _items(env: Environment, view: Any) -> Iterable[tuple[bytes, bytes]]:
-    """LMDB's own iterator for nearly everything, so that a million znodes cost no Python each."""
+    """Return the znodes through LMDB's own iterator, so that no Python code runs for a znode with a short path."""
     short: Iterator[tuple[bytes, bytes]] = view.cursor(db=env.databases[b"znodes"]).iternext()
     return chain(short, map(long_item, view.cursor(db=env.databases[b"long"]).iternext(keys=False)))
 

@@ -1,26 +1,28 @@
-"""The journal: where segments are on disk first, so that an append costs one write in one place, and one sync.
+"""The journal: the log's write-ahead file (WAL), which makes an append cost one contiguous write and one fsync.
 
-The smallest commit of LMDB writes four pages here and there, and a meta page: 320 to 450 µs, measured on ext4, where
-one write and its sync take 120. So an append goes here, as one *record*, and the log's table takes what has gathered,
-some hundred at a time. The file has a fixed length, written when it is made, so that no append needs space or changes
-that; once the table has everything, it is written from its start again.
+Even the smallest LMDB commit writes several scattered pages and a meta page. So an append goes into the journal as one
+*record*, and the segments are flushed to the segment table later, some hundred at a time. The file is preallocated at a
+fixed length, so an append neither needs space nor changes the file's size. After a flush, the file is reused from its
+start.
 
-The file is sectors of 512 bytes, which disks write whole or not at all. Each ends with a CRC-32 of what is before and
-of its place. So a crash leaves old sectors or new ones, and damage leaves neither: what was damaged is never taken for
-what a crash cut short. The first sector has the number of the log's `generation` (8 bytes) and the file's length (4). A
-record begins on a page of its own, so that what is being written shares none, whatever a disk's real sectors are, with
-what was acknowledged; its bytes run on over as many sectors as it takes:
+The file consists of 512-byte sectors, which disks write atomically. Each sector ends with a CRC-32 of its payload,
+seeded with the sector's number. A crash therefore leaves valid sectors, old or new, while corruption leaves invalid
+ones. So corruption is never mistaken for a torn write.
 
-    key      16 bytes   of the generation
-    length    4         of the rows
+The first sector holds the generation number (8 bytes; see `journal_generation`) and the file's length (4 bytes). Each
+record starts on a new 4 KiB page, so that it shares no physical sector with an acknowledged record. It spans as many
+sectors as it needs:
+
+    key      16 bytes   the generation's key
+    length    4         the length of the rows
     crc       4         CRC-32 of the rows
     rows                segments in their envelopes, as the table stores them
 
-All integers are big-endian. A record is begun when the one before it is synced, so that a crash can cut short only the
-newest, which was not acknowledged.
+All integers are big-endian. A record is written only after the previous one is synced, so a crash can tear only the
+newest record, which was not acknowledged.
 
-Short records bypass the page cache (O_DIRECT) where the file system allows it, which saves a sixth of their time. The
-sync follows either way, so nothing depends on what a file system makes of that flag.
+Short records bypass the page cache (O_DIRECT) if the file system allows it, which is faster. The fsync follows either
+way, so durability does not depend on how a file system treats that flag.
 """
 
 from __future__ import annotations
@@ -44,14 +46,15 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 JOURNAL_BYTES: Final = 1 << 20
-"""The length of a new journal. The table takes that much in some milliseconds. A longer one makes each sync slower."""
+"""The length of a new journal. Flushing this much takes a few milliseconds, and a longer file slows each fsync."""
 
 RECORD_BYTES_MAX: Final = 256 << 10
-"""What is longer goes to the table at once. Each batch of the table leaves some pages free between the others, so that
-few and large ones keep the log in one piece: writing at full speed for long is a third quicker than with 32 KiB."""
+"""Longer appends bypass the journal and go directly to the table. Each LMDB batch leaves some scattered free pages, so
+a high limit, which means few and large batches, keeps the file from fragmenting under sustained writes.
+"""
 
 _DIRECT_BYTES_MAX: Final = 32 << 10
-"""Longer records are as quick through the page cache, or quicker."""
+"""The limit for O_DIRECT. Longer records are at least as fast through the page cache."""
 
 SECTOR_BYTES: Final = 512
 _CRC: Final = Struct(">I")
@@ -64,11 +67,10 @@ _HEAD: Final = Struct(f">{KEY_BYTES}sII")
 
 
 class Journal:
-    """The file of a log that is written to, kept open.
+    """The journal file, open for writing.
 
-    It takes nothing before the first `rewind`: what a crash has left in it is still needed.
-
-    Raises StorageError where it cannot be opened or, being new, made.
+    It accepts no records before the first `rewind`, because recovery still needs what a crash left in it. Raises
+    StorageError if the file cannot be opened or created.
     """
 
     def __init__(self, path: Path) -> None:
@@ -79,40 +81,38 @@ class Journal:
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             self._length = os.fstat(self._descriptor).st_size
         self._direct = system.open_direct(path)
-        self._aligned = memoryview(mmap.mmap(-1, _DIRECT_BYTES_MAX))  # as O_DIRECT needs it
+        self._aligned = memoryview(mmap.mmap(-1, _DIRECT_BYTES_MAX))  # O_DIRECT needs an aligned buffer.
         self._blank_crcs = _blank_crcs()[: self._length // SECTOR_BYTES]
         self._next = self._length // SECTOR_BYTES
         self._is_doubtful = False
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether a write that failed may have left something behind."""
+        """Whether the last write failed, but its record may be on disk anyway."""
         return self._is_doubtful
 
     def has_room(self, size: int) -> bool:
-        """Whether so many bytes of rows can be written now."""
+        """Return whether a record with `size` bytes of rows can be written now."""
         return size <= RECORD_BYTES_MAX and self._next + _room_of(size) <= self._length // SECTOR_BYTES
 
     def write(self, key: bytes, rows: bytes) -> None:
-        """Write one record; it is on disk when this returns. Raises OSError: then it may be there or not, see
-        `is_doubtful`."""
+        """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`."""
         failpoints.hit("log.journal.before_write")
         self._write(self._next, _HEAD.pack(key, len(rows), crc32(rows)) + rows)
         self._next += _room_of(len(rows))
         failpoints.hit("log.journal.after_sync")
 
     def begin(self, number: int) -> None:
-        """Assign the journal to the generation of that number, and rewind it. Raises OSError: then it may belong to
-        either."""
+        """Assign the journal to a new generation and rewind it. After an OSError it may belong to either one."""
         self._write(0, _FIRST.pack(number, self._length))
         self.rewind()
 
     def rewind(self) -> None:
-        """Write from the beginning again; what was written is not needed."""
+        """Reuse the file from its start. The caller must have flushed all records."""
         self._next = _PAGE
 
     def wipe(self) -> None:
-        """Overwrite what was written, and write from the beginning again. Raises OSError."""
+        """Overwrite all records with zeros, and rewind. Raises OSError."""
         self._write(_PAGE, bytes((self._length // SECTOR_BYTES - _PAGE) * _PAYLOAD_BYTES))
         self.rewind()
 
@@ -131,12 +131,12 @@ class Journal:
     def _write(self, sector: int, content: bytes) -> None:
         at = sector * SECTOR_BYTES
         pages = _sealed(sector, content)
-        # Whole pages: a disk may have sectors of that size, and the cache would first have to read the rest of one.
+        # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
         end = sector + len(pages) // SECTOR_BYTES
         pages = _ZEROS.join((pages, *self._blank_crcs[end : end + -end % _PAGE]))
         try:
             written = self._write_direct(pages, at)
-            while written < len(pages):  # in one piece, but where the disk is nearly full
+            while written < len(pages):  # Short writes happen only if the disk is nearly full.
                 written += os.pwrite(self._descriptor, pages[written:], at + written)
             failpoints.hit("log.journal.before_sync")
             system.sync_data(self._descriptor)
@@ -146,7 +146,7 @@ class Journal:
         self._is_doubtful = False
 
     def _write_direct(self, pages: bytes, at: int) -> int:
-        """Write past the page cache, if that is possible and quicker. Returns how many bytes were written."""
+        """Write with O_DIRECT, if that is possible and faster. Return the number of bytes written."""
         size = len(pages)
         if self._direct is None or size > _DIRECT_BYTES_MAX:
             return 0
@@ -160,7 +160,7 @@ class Journal:
         return 0
 
     def _may_hold(self, sector: int, content: bytes) -> bool:
-        """Whether the whole record may be on disk. A part of a record does not count."""
+        """Return whether the whole record may be on disk. A partial record is harmless, because it fails its CRC."""
         try:
             on_disk = os.pread(self._descriptor, _sectors(len(content)) * SECTOR_BYTES, sector * SECTOR_BYTES)
         except OSError:
@@ -170,7 +170,7 @@ class Journal:
 
 
 def read(path: Path) -> bytes:
-    """All of a journal, for `segments`. Raises DamageError where the disk has lost it, and StorageError."""
+    """Return the journal's bytes, for `segments`. Raises DamageError if the data is lost, and StorageError."""
     try:
         return path.read_bytes()
     except OSError as error:
@@ -179,9 +179,9 @@ def read(path: Path) -> bytes:
 
 
 def segments(content: bytes, generation: Generation, end_zxid: int, end_crc: int, *, where: Path) -> list[Segment]:
-    """What a journal of that generation holds after the end of the log's table, oldest first.
+    """Return the journal's segments that follow the end of the segment table, oldest first.
 
-    Raises DamageError where anything in it is not what was written, and where it is another log's, or an older one.
+    Raises DamageError if the journal is corrupt, or if it belongs to another generation or another log.
     """
     payloads = _opened(content, end_zxid + 1, where)
     number, _ = _FIRST.unpack_from(payloads[0])
@@ -202,7 +202,7 @@ def segments(content: bytes, generation: Generation, end_zxid: int, end_crc: int
 
 
 def _all_of(payloads: list[bytes], key: bytes) -> Iterator[Segment]:
-    """The segments of all whole records, in their place: after the newest ones, what is left of a pass before."""
+    """Yield the segments of all complete records in file order. Stale records from before a rewind come last."""
     at = _PAGE
     while at < len(payloads):
         rows = _rows(payloads, at, key)
@@ -211,13 +211,13 @@ def _all_of(payloads: list[bytes], key: bytes) -> Iterator[Segment]:
 
 
 def _blank() -> bytes:
-    """A journal that nothing was written to."""
+    """Return the content of an empty journal."""
     return _ZEROS.join((_sealed(0, _FIRST.pack(0, JOURNAL_BYTES)), *_blank_crcs()[1:]))
 
 
 @cache
 def _blank_crcs() -> list[bytes]:
-    """What each sector ends with while it has nothing but zeros."""
+    """Return the CRC of each sector when its payload is all zeros."""
     return [_CRC.pack(crc32(_ZEROS, sector)) for sector in range(JOURNAL_BYTES // SECTOR_BYTES)]
 
 
@@ -226,13 +226,13 @@ def _sectors(size: int) -> int:
 
 
 def _room_of(size: int) -> int:
-    """How many sectors the next record comes after one of so many bytes of rows."""
+    """Return how many sectors a record with `size` bytes of rows occupies, rounded up to whole pages."""
     return -(-(_HEAD.size + size) // (_PAGE * _PAYLOAD_BYTES)) * _PAGE
 
 
 def _sealed(sector: int, content: bytes) -> bytes:
-    """The content as sectors, the first of which has that number."""
-    if len(content) <= _PAYLOAD_BYTES:  # as one small write is
+    """Split the content into sectors with their CRCs. `sector` is the number of the first one."""
+    if len(content) <= _PAYLOAD_BYTES:  # the fast path for one small write
         payload = content.ljust(_PAYLOAD_BYTES, b"\0")
         return payload + _CRC.pack(crc32(payload, sector))
     sealed: list[bytes] = []
@@ -244,7 +244,7 @@ def _sealed(sector: int, content: bytes) -> bytes:
 
 
 def _opened(content: bytes, first_zxid: int, where: Path) -> list[bytes]:
-    """What is in the sectors. Raises DamageError: nothing from `first_zxid` on can be trusted."""
+    """Verify all sectors and return their payloads. Raises a DamageError that names `first_zxid`."""
     payloads: list[bytes] = []
     for at in range(0, len(content) or 1, SECTOR_BYTES):
         payload = content[at : at + _PAYLOAD_BYTES]
@@ -258,7 +258,7 @@ def _opened(content: bytes, first_zxid: int, where: Path) -> list[bytes]:
 
 
 def _rows(payloads: list[bytes], at: int, key: bytes) -> bytes:
-    """The rows of the record that begins there; nothing where there is no whole one."""
+    """Return the rows of the record at sector `at`, or b"" if no complete record starts there."""
     if at >= len(payloads) or not payloads[at].startswith(key):
         return b""
     _, length, crc = _HEAD.unpack_from(payloads[at])

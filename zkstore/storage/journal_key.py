@@ -1,17 +1,17 @@
-"""The log's generation: a random key that says which of the segments in the `journal` count.
+"""The journal's generation: a random key that tells valid `journal` records from stale ones.
 
-A generation ends, by a new key, at each opening and closing of the log, after a failed append, which may have left
-something in the file, and before segments are cut off: so what was refused or cut off never comes back.
+A new generation begins whenever the log is opened or closed, after a failed append that may have left a record behind,
+and before the log is truncated. So a rejected or truncated segment can never reappear.
 
-A file of two slots, each of them a disk block of its own, that are overwritten in turn: a crash spoils at most the
-slot that was being written, and then the other one still holds. The file never grows, so that ending a generation takes
-no space, unless the disk copies on write: then it is tried again before the journal takes anything more.
+The file has two slots, each in its own disk block, which are overwritten alternately. A crash corrupts at most the slot
+being written, and the other one remains valid. The file never grows, so a new generation needs no free space, except on
+a copy-on-write file system. There, a failed attempt is retried before the next append.
 
     magic "zkG1"  4 bytes
-    number        8        which slot is the newer one; also, odd or even, where it stands
-    is_closed     1        the log was closed in order: its table has everything
+    number        8        the higher number is the newer one; its parity selects the slot
+    is_closed     1        the log was closed cleanly, so the segment table has everything
     key          16        random
-    crc           4        CRC-32 of all before
+    crc           4        CRC-32 of the preceding fields
 
 All integers are big-endian.
 """
@@ -45,23 +45,23 @@ class Generation(NamedTuple):
     key: bytes
 
     def encode(self) -> bytes:
-        """The generation as one whole slot, with its CRC."""
+        """Return the generation as one whole slot, with its CRC."""
         content = _SLOT.pack(_MAGIC, *self)
         return (content + _CRC.pack(crc32(content))).ljust(_SLOT_BYTES, b"\0")
 
 
 def create(path: Path) -> None:
-    """Make the file for a new log. Raises StorageError."""
+    """Create the file for a new log. Raises StorageError."""
     first = Generation(0, True, os.urandom(KEY_BYTES))
     replace_file(path, first.encode() + bytes(_SLOT_BYTES))
     failpoints.hit("log.generation.created")
 
 
 class GenerationFile:
-    """The file of a log, kept open: a server that has run out of descriptors must be able to end a generation.
+    """The generation file. It stays open, so that a server without free descriptors can still end a generation.
 
-    `current` is the newest generation. Raises DamageError where the file is gone or holds none, and
-    StorageError where it cannot be read.
+    `current` is the newest generation. Raises DamageError if the file is missing or has no valid slot, and StorageError
+    if it cannot be read.
     """
 
     def __init__(self, path: Path, *, read_only: bool = False) -> None:
@@ -91,7 +91,7 @@ class GenerationFile:
         self.current = max(slots)
 
     def _slot(self, at: int) -> bytes:
-        """The generation in one slot; a lost disk block holds none. Raises StorageError."""
+        """Read one slot. A lost disk block reads as zeros. Raises StorageError."""
         try:
             return os.pread(self._descriptor, _SLOT_BYTES, at).ljust(_SLOT_BYTES, b"\0")
         except OSError as error:
@@ -101,8 +101,10 @@ class GenerationFile:
             return bytes(_SLOT_BYTES)
 
     def replace(self, *, is_closed: bool = False) -> None:
-        """Begin a new generation; it is on disk when this returns. Raises DiskFullError and StorageError; which of the
-        two holds is unknown then."""
+        """Begin a new generation and fsync it.
+
+        Raises DiskFullError and StorageError, after which either generation may be on disk.
+        """
         following = Generation(self.current.number + 1, is_closed, os.urandom(KEY_BYTES))
         try:
             failpoints.hit("log.generation.before_write")

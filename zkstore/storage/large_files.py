@@ -1,8 +1,8 @@
-"""Large files, written and synced so that they do not hold up the log's syncs.
+"""Paced writing and syncing of large files, so that they do not stall the log's fsyncs.
 
-A program that writes hundreds of megabytes and syncs them at the end fills the disk's queue, and the log's next sync
-waits for all of it: 450 to 650 ms for a tree of a million znodes. So a large file goes to the disk piece by piece,
-with a pause as long as each piece took. That leaves the disk free half of the time.
+Writing hundreds of megabytes and syncing them at the end fills the disk's queue, and the log's next fsync waits for all
+of it. So a large file is flushed in chunks, and each chunk is followed by a pause as long as it took. That leaves the
+disk idle half of the time.
 """
 
 from __future__ import annotations
@@ -21,21 +21,22 @@ from zkstore.storage.durable_files import private
 
 _PIECE_BYTES: Final = 1 << 20
 _PIECES: Final = 512
-"""How many pieces a large file has. A larger file has larger pieces, so that it is done within some twenty seconds all
-the same."""
+"""The most chunks per file. A larger file gets larger chunks, so that it still finishes in about twenty seconds."""
 
 
 class Haste(Event):
-    """Set while a caller waits for a file. The caller gives up at `until_s` (by `time.perf_counter`)."""
+    """An event that turns pacing off. It is set while a caller waits for the file.
+
+    `until_s` is the deadline, by `time.perf_counter`, at which the work is abandoned.
+    """
 
     until_s = math.inf
 
 
 def write(source: int, file: Path, size_bytes: int, haste: Haste) -> int:
-    """Everything that can be read from the descriptor `source`, some `size_bytes`, into a new file; its CRC-32.
+    """Copy about `size_bytes` from the descriptor `source` into a new file, fsync it, and return its CRC-32.
 
-    On disk when this returns; once `haste` is set, it no longer pauses. Raises OSError, and
-    GivenUpError.
+    The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.
     """
     piece_bytes = _piece_bytes(size_bytes)
     checksum = 0
@@ -58,9 +59,9 @@ def write(source: int, file: Path, size_bytes: int, haste: Haste) -> int:
 
 
 def sync(descriptor: int, file: Path, haste: Haste) -> None:
-    """All that was written to `file`, open at `descriptor`, is on disk when this returns.
+    """Flush `file`, which is open at `descriptor`, in chunks, and then fsync it.
 
-    Once `haste` is set, it no longer pauses. Raises OSError, and GivenUpError if it takes longer than `haste` allows.
+    The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.
     """
     size_bytes = os.fstat(descriptor).st_size
     piece_bytes = _piece_bytes(size_bytes)
@@ -72,7 +73,7 @@ def sync(descriptor: int, file: Path, haste: Haste) -> None:
             break
         if at + piece_bytes < size_bytes and not haste.is_set():
             haste.wait(time.perf_counter() - began_s)
-    # Ranges are no promise: the disk's own cache and the file's length are not in them.
+    # Writing back ranges is not durable: it covers neither the disk's cache nor the file's length.
     system.sync_data(descriptor)
 
 
@@ -81,7 +82,7 @@ def _piece_bytes(size_bytes: int) -> int:
 
 
 def _read(source: int, length: int) -> bytes:
-    """So many bytes; fewer at the end."""
+    """Read `length` bytes, or fewer at the end of the stream."""
     parts = []
     while length and (part := os.read(source, length)):
         parts.append(part)

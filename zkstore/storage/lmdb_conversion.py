@@ -1,6 +1,6 @@
-"""Files that LMDB 1.0 wrote, converted to the format of LMDB 0.9, which zkstore uses; see `lmdb_version`.
+"""Converts files that LMDB 1.0 wrote to the format of LMDB 0.9, which zkstore uses; see `lmdb_version`.
 
-Each takes the old one's place by one rename, when all of it is on disk.
+Each new file is synced, and then renamed over the old one.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ _DATABASES_MAX: Final = 8
 def convert(directory: DataDirectory) -> None:
     """Convert each file that needs it, in a data directory that this process owns.
 
-    Raises FormatTooNewError where it cannot be done here, DiskFullError and StorageError: nothing is lost then.
+    Raises FormatTooNewError if this installation cannot convert a file, DiskFullError and StorageError. An error loses
+    no data.
     """
     for place in (directory.log, directory.tree):
         if _is_foreign(file := place / "data.mdb"):
@@ -57,7 +58,7 @@ def _is_foreign(file: Path) -> bool:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """All databases, row by row. Raises as `convert`."""
+    """Copy all databases row by row. Raises the same as `convert`."""
     with translating(target):
         target.unlink(missing_ok=True)
         room = 2 * source.stat().st_size + (64 << 20)

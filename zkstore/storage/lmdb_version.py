@@ -1,10 +1,10 @@
-"""Which LMDB is used: files have the format of LMDB 0.9, whatever py-lmdb would choose for new ones.
+"""Pins the file format to that of LMDB 0.9, whatever py-lmdb would choose for new files.
 
-LMDB 1.0 writes another format, and neither version reads the other's. py-lmdb has had both on board since its version
-3.0, takes the older one unless the environment variable LMDB_DEFAULT_LIB_VERSION names another, and may be built on a
-system's library, which is of one version only. So the version is asked for by name.
+LMDB 1.0 writes another format, and neither version reads the other's. Since 3.0, py-lmdb bundles both, and uses the
+older one unless the environment variable LMDB_DEFAULT_LIB_VERSION says otherwise. It may also be built against a system
+library, which has only one version. So zkstore requests the version explicitly.
 
-A file of another format is not damaged: all of it is there. `lmdb_conversion` converts it.
+A file in another format is not corrupt, and `lmdb_conversion` converts it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _MAJOR: Final = 0
 _FORMAT: Final = 1
 _MAGIC: Final = 0xBEEFC0DE
 _SUPPORTED: Final = (16, "<")
-_HEADS: Final = {  # where a file's magic number lies, and in which order of bytes: that identifies the writer
+_HEADS: Final = {  # The offset and byte order of the magic number identify the kind of machine that wrote a file.
     _SUPPORTED: "a machine of 64 bits",
     (24, "<"): "a machine of 64 bits",
     (12, "<"): "a machine of 32 bits",
@@ -37,21 +37,21 @@ _PAGE_SIZES: Final = tuple(1 << bits for bits in range(8, 17))
 
 
 def open_environment(path: str, **settings: Any) -> Any:
-    """`lmdb.open` by the version that zkstore's files are of. Raises lmdb.Error and StorageError."""
-    # As bytes: py-lmdb makes UTF-8 of a text, and a directory's name need not be that.
+    """Call `lmdb.open` with the LMDB version of zkstore's files. Raises lmdb.Error and StorageError."""
+    # Pass bytes, because py-lmdb encodes a str as UTF-8, and a directory's name may not be valid UTF-8.
     return lmdb.open(os.fsencode(path), **settings, **_choice())
 
 
 def refuse_missing() -> None:
-    """Raise StorageError where this installation's lmdb cannot write zkstore's files."""
+    """Raise StorageError if the installed lmdb package cannot write zkstore's format."""
     _choice()
 
 
 def refuse_foreign(file: Path) -> None:
-    """Raise FormatTooNewError if another version of LMDB wrote this file, or one on another kind of machine.
+    """Raise FormatTooNewError if this file was written by another version of LMDB or on another kind of machine.
 
-    Both of its first pages have to say so: one alone may as well be damaged. Nothing is raised over a file that is
-    missing or cannot be read.
+    Both meta pages must agree on that, because a single one may just be corrupt. A missing or unreadable file raises
+    nothing.
     """
     try:
         with file.open("rb") as content:
@@ -74,7 +74,7 @@ def refuse_foreign(file: Path) -> None:
 
 
 def _format_in(head: bytes, at: int, order: str) -> int | None:
-    """The format that a meta page names whose magic number is there."""
+    """Return the format version that follows the magic number at `at`, or None if there is no magic number."""
     numbers = Struct(f"{order}II")
     if len(head) < at + numbers.size:
         return None
@@ -84,7 +84,7 @@ def _format_in(head: bytes, at: int, order: str) -> int | None:
 
 @cache
 def _choice() -> dict[str, Any]:
-    """The arguments that make `lmdb.open` choose the version. Before py-lmdb 3.0 there was nothing to choose."""
+    """Return the arguments that select the version in `lmdb.open`. Before 3.0, py-lmdb has no such argument."""
     try:
         lmdb.version(lib_version=_MAJOR)
     except TypeError:

@@ -1,9 +1,10 @@
-"""One server per data directory: an flock on the file `lock`, which names its holder for people.
+"""Ensures one server per data directory, by an flock on the file `lock`. The file names the holder for operators.
 
-The kernel lets go of the lock when the process ends, however it ends; the file stays and means nothing by itself.
+The kernel releases the lock when the process exits for any reason. The file remains, and means nothing by itself.
 
-Some disks know no locks (NFS without its lock service, some of SMB and FUSE). ZooKeeper's users have their data there,
-too, so a server starts with a warning; it can still check that no other server on this machine has the file open.
+Some file systems have no locks (NFS without its lock service, and some SMB and FUSE mounts). ZooKeeper's users keep
+data there too, so a server starts with a warning. It can still check that no other server on this machine has the file
+open.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ from zkstore.storage.durable_files import advice_on
 
 logger = logging.getLogger(__name__)
 
-_TAKEN: Final = (errno.EWOULDBLOCK, errno.EACCES)  # the second is SMB's word
+_TAKEN: Final = (errno.EWOULDBLOCK, errno.EACCES)  # SMB reports EACCES.
 _PAUSES_S: Final = (0.001, 0.01, 0.05)
 _LOCKLESS: Final = (errno.ENOLCK, *system.UNSUPPORTED_CODES)
 
 
 class DirectoryLock:
-    """The sole right to a directory, from construction to `release`.
+    """An exclusive lock on a directory, held from construction until `release`.
 
-    Raises DirectoryInUseError, which names the holder, and DirectoryUnusableError where the directory cannot be
-    written or locked.
+    Raises DirectoryInUseError, which names the holder, and DirectoryUnusableError if the directory cannot be written or
+    locked.
     """
 
     def __init__(self, root: Path) -> None:
@@ -54,13 +55,13 @@ class DirectoryLock:
             os.close(self._descriptor)
             raise
         failpoints.hit("lock.taken")
-        with suppress(OSError):  # the lock holds on a full disk, too, only without a name
+        with suppress(OSError):  # On a full disk the lock still works; only the holder's name is missing.
             os.ftruncate(self._descriptor, 0)
             os.pwrite(self._descriptor, f"pid {os.getpid()} on {socket.gethostname()}\n".encode(), 0)
 
     def release(self) -> None:
-        """Give up the lock, so that another process can take the directory."""
-        with suppress(OSError):  # a disk that copies on write needs space even for this
+        """Release the lock, so that another process can take the directory."""
+        with suppress(OSError):  # A copy-on-write file system needs free space even to truncate.
             os.ftruncate(self._descriptor, 0)
         os.close(self._descriptor)
 
@@ -88,7 +89,7 @@ class DirectoryLock:
             )
 
     def _lock(self) -> None:
-        """A process that only looks for a holder has the lock for an instant, so this retries."""
+        """Take the lock, with retries, because `holder_of` in another process holds it for an instant."""
         for pause_s in _PAUSES_S:
             try:
                 fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -101,9 +102,10 @@ class DirectoryLock:
 
 
 def holder_of(root: Path) -> str:
-    """The holder of a directory, as it has named itself in the file; "" if there is none. Nothing is changed.
+    """Return the process that has locked a directory, as named in the lock file, or "" if it is not locked.
 
-    The lock itself is asked, for /proc lists none of another container's, nor those on btrfs by their file's device.
+    This tests the lock itself and changes nothing. /proc/locks would not do: it omits the locks of other containers,
+    and on btrfs it lists them under another device than their file's.
     """
     try:
         descriptor = os.open(root / "lock", os.O_RDONLY | os.O_CLOEXEC)
@@ -121,19 +123,19 @@ def holder_of(root: Path) -> str:
 
 
 def _named(descriptor: int) -> str:
-    """What the file says; some disks let only the holder read it."""
+    """Return the content of the lock file, or "". Some file systems let only the holder read it."""
     with suppress(OSError):
         return os.pread(descriptor, 200, 0).decode("utf-8", "replace").strip()
     return ""
 
 
 def _is_open_at(descriptor: int, holder: str) -> bool:
-    """Whether a process that was named on this machine has the file open."""
+    """Return whether `holder` names another process on this machine that has the lock file open."""
     named = re.fullmatch(r"pid (\d+) on (.*)", holder)
     if named is None or named[2] != socket.gethostname() or int(named[1]) == os.getpid():
         return False
     lock = os.fstat(descriptor)
-    with suppress(OSError):  # It has ended.
+    with suppress(OSError):  # The process has exited.
         for opened in (system.PROCESSES / named[1] / "fd").iterdir():
             with suppress(OSError):
                 if os.path.samestat(opened.stat(), lock):

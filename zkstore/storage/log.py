@@ -1,13 +1,14 @@
-"""The log: segments in the order of their zxids, and the few facts that a server must not forget.
+"""The transaction log: segments in zxid order, plus the few metadata values that a server must persist.
 
-Segments are stored as they travel. Each names the zxid and CRC of the one before, so the log is a chain
-(`segment_chain`): `append` lets nothing break it and `read` checks it again. The chain's start is the zxid and CRC that
-the oldest segment continues: 0 and 0 in a new log, more once history was dropped or a tree came from elsewhere.
+Segments are stored in their wire format. Each names the zxid and CRC of its predecessor, so the log is a chain
+(`segment_chain`). `append` rejects a segment that would break the chain, and `read` verifies it again. The chain's
+start is the zxid and CRC that precede the oldest segment. It is (0, 0) in a new log, and advances when history is
+purged or a tree is installed from elsewhere.
 
-An append is on disk when the `journal` has it; the `segment_table`, in LMDB, takes from there what has gathered, in one
-batch. What is still *awaiting* that is read like all else.
+An append is durable once it is in the `journal`, the WAL. From there, segments are flushed in batches to the
+`segment_table` in LMDB. Readers see *unflushed* segments like any others.
 
-One caller at a time appends; reading and dropping may go on in other threads meanwhile.
+Only one caller at a time may append. Other threads may read and purge concurrently.
 """
 
 from __future__ import annotations
@@ -40,17 +41,17 @@ from zkstore.wire.messages import ENROLLED, FRESH
 from zkstore.wire.segment import Segment
 
 FORMAT_VERSION: Final = 4
-"""The first that was released."""
+"""The log's format, which is also the first one that was released."""
 
 
 class Log:
-    """The log in one LMDB environment, with the facts about it.
+    """The log and its metadata, stored in one LMDB environment and a journal.
 
     Attributes:
-        start: what the oldest segment continues.
-        end: the newest segment's, or `start` where there is none.
-        awaiting: the newest segments, as far as the journal alone has them. It is replaced when the table has them.
-        renewed: where segments have other CRCs than they had, because versions of znodes were forgotten.
+        start: the zxid and CRC that precede the oldest segment.
+        end: the end of the newest segment, or `start` if the log is empty.
+        unflushed: the newest segments, which are only in the journal so far. A flush replaces the list.
+        rewritten: the range in which `forget` has changed the segments' CRCs, or None.
 
     Raises FormatTooNewError, DamageError and StorageError.
     """
@@ -107,7 +108,7 @@ class Log:
         if format_version is None:
             new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
             self._put({b"format_version": FORMAT_VERSION, **new})
-        with suppress(DiskFullError):  # The next append tries it again.
+        with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
 
     def _find_awaiting(self) -> list[Segment]:
@@ -118,7 +119,7 @@ class Log:
         return journal.segments(content, current, *self.end, where=self.path / "journal")
 
     def close(self) -> None:
-        """Let go of the files, with everything in its table. Raises StorageError if that cannot be had."""
+        """Flush the journal to the table, and close the files. Raises StorageError if the flush fails."""
         try:
             if not self._read_only and self._env.is_trusted:
                 failpoints.hit("log.close.before")
@@ -127,7 +128,7 @@ class Log:
             self._let_go()
 
     def abandon(self) -> None:
-        """Let go of the files as a process does that dies: nothing is brought to an end."""
+        """Close the files without flushing, as a crash would."""
         self._let_go()
 
     def _let_go(self) -> None:
@@ -143,11 +144,11 @@ class Log:
     # --- segments ---------------------------------------------------------------------------------
 
     def append(self, segments: Sequence[Segment]) -> None:
-        """Put segments after the last one; when this returns they are on disk.
+        """Append segments to the log. They are durable when this returns.
 
-        Raises DiskFullError, after which the log is as before and may be appended to once there is space, and
-        StorageError for a segment that does not continue the chain, and where the disk fails: then the segments may
-        be found there later, or not.
+        Raises DiskFullError, after which the log is unchanged and accepts appends again once there is space. Raises
+        StorageError if a segment does not continue the chain, or if the disk fails. After a disk failure, recovery may
+        or may not find the segments.
         """
         end_zxid, end_crc = self.end
         size = 0
@@ -173,26 +174,28 @@ class Log:
         failpoints.hit("log.append.after_sync")
 
     def read(self, after_zxid: int) -> Iterator[Segment]:
-        """The segments after `after_zxid`, oldest first, each checked, and checked to continue the one before.
+        """Yield the segments after `after_zxid`, oldest first, and verify their CRCs and the chain.
 
-        `after_zxid` is at or after `start` and normally at a segment's end; if not, the first segment given is
-        the one that holds it. Segments appended meanwhile are given too. Raises DamageError, which names the first
-        zxid that cannot be trusted, also where history is dropped under a slow reader.
+        `after_zxid` must not be before `start`. If it is in the middle of a segment, that segment comes first. Segments
+        that are appended during the iteration are included. Raises a DamageError that names the first untrusted zxid,
+        also if a purge overtakes a slow reader.
         """
         return self._chain(after_zxid, SLICE_BYTES)
 
     def stored_start(self) -> SegmentEnd:
-        """`start` as it is on disk: while another thread drops segments, that is first to change."""
+        """Return `start` as it is on disk. During a purge in another thread, that changes before the attribute."""
         return self._table.start()
 
     def last(self) -> Segment | None:
-        """The newest segment, checked; None in an empty log."""
+        """Return the newest segment, verified, or None if the log is empty."""
         awaiting = self.awaiting
         return awaiting[-1] if awaiting else self._table.last()
 
     def read_some(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """The next segments after the one that ends at `after_zxid`: one at least if there is any, and as many more as
-        fit into `bytes_max`. Raises DamageError."""
+        """Return the segments after `after_zxid` that fit into `bytes_max`, but at least one if there is any.
+
+        Raises DamageError.
+        """
         segments: list[Segment] = []
         size = 0
         for segment in self._chain(after_zxid, bytes_max):
@@ -205,16 +208,17 @@ class Log:
         return segments
 
     def end_at_or_before(self, zxid: int) -> SegmentEnd | None:
-        """The last end of a segment that is not after `zxid`, `start` included; None if that comes after `zxid`."""
+        """Return the last segment boundary at or before `zxid`, including `start`, or None if `start` is later."""
         if zxid >= self.end.zxid:
             return self.end
         if zxid <= self.start.zxid:
             return self.start if zxid == self.start.zxid else None
-        holder = self.read_some(zxid, 0)[0]  # it holds the first zxid after this one, so this is its predecessor's end
+        # This segment holds the next zxid, so its predecessor ends at the boundary.
+        holder = self.read_some(zxid, 0)[0]
         return SegmentEnd(holder.prev_zxid, holder.prev_crc)
 
     def crc_at(self, zxid: int) -> int | None:
-        """The CRC of the segment that ends at `zxid`; None where no segment, nor the log's start, ends there."""
+        """Return the CRC at `zxid`, or None if `zxid` is neither the end of a segment nor the log's start."""
         if zxid == self.start.zxid:
             return self.start.crc
         if zxid == self.end.zxid:
@@ -223,41 +227,42 @@ class Log:
         return segment.crc if segment is not None and segment.last_zxid == zxid else None
 
     def drop_before(self, zxid: int, at_most: int, bytes_max: int | None = None) -> int:
-        """Drop up to `at_most` of the oldest segments, those that end at or before `zxid`, but never the last of all.
+        """Purge up to `at_most` segments that end at or before `zxid`, in one batch. The newest segment always stays.
 
-        One batch. Returns how many went: fewer than `at_most` when there are no more, or `bytes_max` have gone.
+        Returns how many were purged. That is fewer than `at_most` if no more qualify, or if `bytes_max` was reached.
         """
-        if zxid >= self._table.end.zxid:  # The table keeps its last one.
-            with self._settling, suppress(DiskFullError):  # Then what it has is all that can go.
+        if zxid >= self._table.end.zxid:  # Flush first, because the table never purges its own last segment.
+            # On a full disk, only segments that are already in the table can be purged.
+            with self._settling, suppress(DiskFullError):
                 self._settle()
         count, start = self._table.drop_before(zxid, at_most, bytes_max)
         self.start = start or self.start
         return count
 
     def truncate_after(self, zxid: int) -> None:
-        """Drop every segment after `zxid`, which is the end of a segment or the log's start.
+        """Remove every segment after `zxid`, which must be the end of a segment or the log's start.
 
-        For a learner whose newest segments were never committed. Raises StorageError if the chain has no such end.
+        A learner does this if its newest segments were never committed. Raises StorageError for any other `zxid`.
         """
         crc = self.crc_at(zxid)
         if crc is None:
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be cut there", where=self.path)
-        self._end_generation()  # before, so that there is no moment when a part of them could come back
+        self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
         self._table.drop_after(SegmentEnd(zxid, crc))
         self.end = self._table.end
 
     def restart(self, start: SegmentEnd) -> None:
-        """Drop all segments: the next one continues `start`, the state of a tree that came from elsewhere."""
+        """Remove all segments, and continue at `start`, the position of a tree that was installed from elsewhere."""
         self._end_generation()
         self._table.restart(start)
         self.start = self.end = start
 
     def renew(self, change: Callable[[Segment], Segment], facts: Callable[[], dict[bytes, Any]]) -> None:
-        """Write all of the log anew, with the segments that `change` gives for the old ones, oldest first, and with new
-        `facts`, which are asked for when it has given all. The chain has to end as before.
+        """Rewrite the whole log atomically, replacing each segment by `change(segment)`, oldest first.
 
-        It takes as much space as the log does. Other threads may append meanwhile, but not drop. All of it happens or,
-        with an error, nothing: raises DamageError, DiskFullError and StorageError.
+        `facts` is called after the last segment, and returns the metadata to update. The chain must end as it did
+        before. The rewrite needs as much free space as the log uses. Other threads may append concurrently, but must
+        not purge. Raises DamageError, DiskFullError and StorageError.
         """
         draft = LogDraft(self.path / DRAFT, self._table, self.start, change)
         try:
@@ -279,26 +284,25 @@ class Log:
             shutil.rmtree(self.path / DRAFT, ignore_errors=True)
 
     def used_bytes(self) -> int:
-        """Bytes of the pages that hold segments, and of those in the journal. The file never shrinks; freed pages are
-        used again."""
+        """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
         return self._table.used_bytes() + sum(len(segment.data) for segment in self.awaiting)
 
-    # --- facts: msgpack by name in the table "meta"; each is on disk when its setter returns ------
+    # --- metadata: msgpack values in the table "meta"; each is durable when its setter returns ----
 
     @property
     def epochs(self) -> Epochs:
-        """What this server promised; zeros in a new log."""
+        """The accepted and the current epoch; zeros in a new log."""
         return Epochs(*(self._get(b"epochs") or (0, 0)))
 
     def set_epochs(self, epochs: Epochs, *, enrols: bool = False) -> None:
-        """Store the promise. If it `enrols`, this server has a vote from now on."""
+        """Store the epochs. With `enrols`, this server also becomes a voter, in the same batch."""
         failpoints.hit("log.epochs.before_write")
         self._put({b"epochs": epochs, b"enrolment": ENROLLED} if enrols else {b"epochs": epochs})
         failpoints.hit("log.epochs.after_sync")
 
     @property
     def enrolment(self) -> int:
-        """FRESH, LOST or ENROLLED of `wire.messages`."""
+        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `wire.messages`."""
         value: int = self._get(b"enrolment")
         return value
 
@@ -313,35 +317,34 @@ class Log:
         return value
 
     def set_ensemble_id(self, ensemble_id: bytes) -> None:
-        """Belong to that ensemble from now on."""
+        """Store the id of the ensemble that this server belongs to."""
         assert len(ensemble_id) == 16, "an ensemble id has 128 bits"
         self._put({b"ensemble_id": ensemble_id})
 
     @property
     def given_up(self) -> tuple[int, int]:
-        """Between these two, both not included, lie the zxids that clients may have seen of a history that was given up
-        for a backup; zeros where none was."""
+        """The open range of zxids that clients may have seen in a history that a restore discarded, or zeros."""
         after, before = self._get(b"given_up") or (0, 0)
         return after, before
 
     def set_given_up(self, after_zxid: int, before_zxid: int) -> None:
-        """Note that this log continues from a backup; see `given_up`."""
+        """Record that this log continues from a backup; see `discarded_zxids`."""
         self._put({b"given_up": (after_zxid, before_zxid)})
 
     @property
     def succession(self) -> Sequence[Any] | None:
-        """The note of a takeover as plain values, which only `zkstore.takeover` understands; None if there is none."""
+        """The state of a takeover, as plain values that only `zkstore.takeover` interprets, or None."""
         value: Sequence[Any] | None = self._get(b"succession")
         return value
 
     def set_succession(self, note: Sequence[Any] | None) -> None:
-        """Replace that note by anything that msgpack can hold."""
+        """Store the state of a takeover. It may be anything that msgpack can encode."""
         self._put({b"succession": note})
 
     def begin_ensemble(self, ensemble_id: bytes, first_zxid: int) -> None:
-        """Belong, with a vote, to a new ensemble whose own history begins at `first_zxid`.
+        """Join, as a voter, a new ensemble whose own history begins at `first_zxid`.
 
-        Its servers have different segments before that, so one that comes with an older log gets the whole tree.
+        Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
         """
         epoch, renewed = epoch_of(first_zxid), Renewed(0, first_zxid)
         facts = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
@@ -350,43 +353,45 @@ class Log:
 
     @property
     def overruled_lines(self) -> int:
-        """The `Membership.members_crc` of this server's lines when clients could change the members; 0 if never."""
+        """The `Membership.members_crc` of the configured server lines that dynamic reconfiguration overrides, or 0."""
         value: int | None = self._get(b"overruled_lines")
         return value or 0
 
     def set_overruled_lines(self, members_crc: int) -> None:
-        """Note that the server lines with this CRC no longer count."""
+        """Record that the configured server lines with this CRC no longer apply."""
         if self.overruled_lines != members_crc:
             self._put({b"overruled_lines": members_crc})
 
     @property
     def settled_epoch(self) -> int:
-        """All that is here was committed, and so is what this epoch's leader sends or writes: one of Apache's whose
-        ensemble is in step, or a server alone. 0 if there was none."""
+        """The epoch in which every txn in this log, including future ones, is known to be committed, or 0.
+
+        This applies to a standalone server, and to an observer of an Apache leader whose ensemble is in sync.
+        """
         return self._get(b"settled_epoch") or 0
 
     def set_settled_epoch(self, epoch: int) -> None:
-        """Note that all txns of this epoch's leader are committed; see `settled_epoch`."""
+        """Record that all txns of this epoch's leader are committed; see `committed_epoch`."""
         if self.settled_epoch != epoch:
             self._put({b"settled_epoch": epoch})
 
     def set_budget(self, history_bytes_max: int) -> None:
-        """Note the disk budget of history, for tools that read the directory without a server."""
+        """Record the history's disk budget, for tools that read the directory without a server."""
         if self._get(b"history_bytes_max") != history_bytes_max:
             self._put({b"history_bytes_max": history_bytes_max})
 
     @property
     def forgotten(self) -> list[ForgottenNote]:
-        """The znodes whose past was forgotten, oldest note first."""
+        """The records of what `forget` has erased, oldest first."""
         return [ForgottenNote(*fields) for fields in self._get(b"forgotten") or ()]
 
     @property
     def last_order(self) -> LastOrder:
-        """The newest order to forget that was carried out here."""
+        """The newest forget request that this server has completed."""
         return LastOrder(*self._get(b"last_order") or (0, "", b""))
 
     def set_last_order(self, order: LastOrder) -> None:
-        """Note that this order, and all before it, were carried out."""
+        """Record that this forget request, and all earlier ones, are complete."""
         self._put({b"last_order": order})
 
     @property
@@ -396,7 +401,7 @@ class Log:
         return value
 
     def set_store_id(self, store_id: bytes) -> None:
-        """Belong to that data directory."""
+        """Store the id of the data directory that this log belongs to."""
         self._put({b"store_id": store_id})
 
     @property
@@ -417,16 +422,16 @@ class Log:
         self._env.write(put_all)
         failpoints.hit("log.facts.after_sync")
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     @property
     def _writable(self) -> Journal:
-        """The journal, which a log that is only read does not open."""
+        """The journal. A read-only log does not open it."""
         assert self._journal is not None, "a log that is only read stays what it is"
         return self._journal
 
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
-        """Put segments into the journal. Raises DiskFullError and StorageError, as `append` does."""
+        """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
         key = self._generation.current.key
         self._env.refuse_distrusted()
         try:
@@ -441,9 +446,9 @@ class Log:
             raise failure from error
 
     def _forget_unwritten(self) -> None:
-        """What could not be written may be in the journal all the same, and must not come back: its generation ends.
+        """End the generation, so that recovery ignores a failed append that may have reached the journal anyway.
 
-        Raises StorageError where that cannot be had, and nothing is written any more then.
+        If that fails too, this raises StorageError and the log rejects all further writes.
         """
         try:
             self._end_generation()
@@ -452,28 +457,28 @@ class Log:
             raise StorageError(f"what is on disk is unknown: {error}") from error
 
     def _settle(self, more: Sequence[Segment] = ()) -> None:
-        """The table takes what the journal has, and `more`, in one batch; then the journal is free.
+        """Write the unflushed segments, and `more`, to the table in one batch. Then rewind the journal.
 
-        Raises DiskFullError, after which all is as it was, and StorageError.
+        Raises DiskFullError, which changes nothing, and StorageError.
         """
         segments = [*self.awaiting, *more]
         if segments:
             self._table.put(segments, self._generation.current.key)
-            self.awaiting = []  # A new list: a thread that still reads the old one misses nothing.
+            self.awaiting = []  # Use a new list, so that a thread that still reads the old one misses nothing.
         self._writable.rewind()
 
     def _end_generation(self, *, is_closing: bool = False) -> None:
-        """Everything is in the table, and nothing in the journal can become a part of the log any more.
+        """Flush the journal and begin a new generation, which invalidates all records in the journal.
 
-        Raises DiskFullError, and then this comes before the next append. Raises StorageError, and then nothing is
-        written any more.
+        After DiskFullError, the next append retries this first. After any other StorageError, the log rejects all
+        further writes.
         """
         journal_ = self._writable
         with self._settling:
             self._is_ending = True
             self._settle()
             try:
-                # In this order: a journal of the generation to come has nothing that the table lacks.
+                # Update the journal first: if it is one generation ahead, recovery knows that the table is complete.
                 with translating(journal_.path):
                     journal_.begin(self._generation.current.number + 1)
                 self._generation.replace(is_closed=is_closing)
@@ -485,7 +490,8 @@ class Log:
             self._is_ending = False
 
     def _chain(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
-        """See `read`. Segments move from the journal to the table meanwhile: what is not awaited any more is there."""
+        """Implement `read`. A concurrent flush is safe, because a segment reaches the table before it leaves the list.
+        """
         previous: SegmentEnd | None = None
         is_over = False
         while not is_over:

@@ -1,11 +1,11 @@
-"""A look at an LMDB file by a child process, because LMDB ends its process over a page that makes no sense.
+"""Walks an LMDB file in a child process, because LMDB kills its process when it reads a corrupt page.
 
-LMDB trusts the pages it reads: what a disk has spoilt can meet an assertion or a wild pointer in it and end the
-server without a word. Each start checks the file (`structure`); what that should miss ends a child here. It takes as
-long as a start does, so the store does it only where the start before did not come to an end; `verify` does it always.
+Every start checks the file's `structure`. Corruption that this check misses could still hit an assertion or a wild
+pointer in LMDB, and the probe lets that kill a child instead of the server. It takes as long as a start does, so the
+store runs it only if the previous start did not complete. `verify` always runs it.
 
-A child that is killed from outside, for lack of memory or by an operator, proves nothing. Neither does a single crash:
-a disk may fail to read once.
+A child that is killed from outside, by the OOM killer or an operator, proves nothing. Neither does a single crash,
+because a read error may be transient.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from zkstore.errors import DamageError
 logger = logging.getLogger(__name__)
 
 _OWN_FAULTS: Final = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGFPE, signal.SIGILL})
-"""The signals by which damaged pages end a process."""
+"""The signals with which a corrupt page kills a process."""
 
 _ATTEMPTS: Final = 4
 _PROOFS: Final = 2
 
-# Complete in itself: the child imports nothing of zkstore. What is an ordinary error to LMDB is left to the caller.
+# The child's script. It imports nothing from zkstore, and leaves ordinary LMDB errors for the parent to find.
 _WALK: Final = """
 import lmdb, sys
 print("begun", flush=True)
@@ -43,7 +43,7 @@ except lmdb.Error:
 
 
 def refuse_fatal(path: Path) -> None:
-    """Raise DamageError if walking the LMDB environment at `path` ends the process that does it, each time."""
+    """Raise DamageError if walking the LMDB environment at `path` repeatedly crashes a child process."""
     if not (path / "data.mdb").exists() or not sys.executable:
         return
     command = [sys.executable, "-c", _WALK, str(path)]
@@ -52,14 +52,14 @@ def refuse_fatal(path: Path) -> None:
     for _ in range(_ATTEMPTS):
         try:
             child = subprocess.run(command, capture_output=True, text=True, check=False)
-        except OSError as error:  # no memory, or no process more
+        except OSError as error:  # out of memory, or out of processes
             reason = str(error)
             continue
         if child.returncode >= 0:
             return
         first_lines = child.stderr.strip().splitlines()[:1]
         reason = first_lines[0] if first_lines else signal.Signals(-child.returncode).name
-        # Python gives up in the same way where it gets no memory.
+        # Python itself also aborts when it runs out of memory, which says nothing about the file.
         if -child.returncode in _OWN_FAULTS and child.stdout and not reason.startswith("Fatal Python error"):
             proofs += 1
             if proofs == _PROOFS:

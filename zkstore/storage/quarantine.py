@@ -1,11 +1,10 @@
-"""Setting damaged data aside: a server that its ensemble can bring in step again starts empty, and nothing is deleted.
+"""Moves damaged data aside, so that a member can start empty and resync from its ensemble. Nothing is deleted.
 
-    damaged-2026-11-24T20-45-12-log/   what was here, moved as it was; named by when it was found, and where
-        why                            the sentence that the log says
-        unfinished                     there until the new data says that this server has lost something
+    damaged-2026-11-24T20-45-12-log/   the old data, unchanged; named by the time and the damaged part
+        why                            the error message, as logged
+        unfinished                     exists until the new log records that this server has lost data
 
-After a crash in between, the next start completes the move, and removes what an interrupted start had begun to write
-anew.
+If a crash interrupts this, the next start completes the move, and removes whatever the interrupted start had written.
 """
 
 from __future__ import annotations
@@ -32,14 +31,14 @@ _WHY: Final = "why"
 
 
 class Aside(NamedTuple):
-    """Where damaged data lies now; `log` is below the log directory, where that is another one."""
+    """The location of quarantined data. `log` differs from `path` if there is a separate log directory."""
 
     path: Path
     log: Path
 
 
 def begin(directory: DataDirectory, damage: DamageError) -> Aside:
-    """Move all data aside; it must not be open. Raises StorageError."""
+    """Move all data into quarantine. The store must be closed. Raises StorageError."""
     where = str(damage.where or directory.root)
     what = next((part for part in ("log", "snapshots", "tree", "format", "clean") if f"/{part}" in where), "data")
     name = f"{ASIDE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{what}"
@@ -52,7 +51,7 @@ def begin(directory: DataDirectory, damage: DamageError) -> Aside:
 
 
 def unfinished(directory: DataDirectory) -> Aside | None:
-    """Go on where a crash has interrupted `begin`, or what followed it; None if there is nothing of the kind."""
+    """Resume a quarantine that a crash interrupted before `finish`. Return None if there is none."""
     if not directory.root.exists():
         return None
     asides = sorted(path.parent for path in directory.root.glob(f"{ASIDE_PREFIX}*/{_UNFINISHED}"))
@@ -63,8 +62,10 @@ def unfinished(directory: DataDirectory) -> Aside | None:
 
 
 def finish(aside: Aside, log: Log) -> None:
-    """The new log says from now on that this server has lost what it had; what it had promised and to which ensemble
-    it belongs is taken over, if it can still be read. Raises StorageError."""
+    """Record in the new log that this server has lost its data. Raises StorageError.
+
+    The accepted epoch and the ensemble id are carried over from the old log, if they are still readable.
+    """
     accepted, ensemble_id = 0, None
     with suppress(StorageError):
         probe.refuse_fatal(aside.log / "log")
@@ -109,7 +110,7 @@ def _move(directory: DataDirectory, path: Path) -> Aside:
 
 
 def _move_one(source: Path, target: Path) -> None:
-    """Once there is something at the target, what is at the source was written since, by a start that broke off."""
+    """Move one entry. If the target already exists, the source was written by an interrupted start, and is removed."""
     if not source.exists():
         return
     if not target.exists():

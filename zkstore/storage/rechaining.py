@@ -1,17 +1,18 @@
-"""How versions of znodes are taken out of a chain of segments whose end may not change.
+"""Erases versions of znodes from the log, without changing the end of its CRC chain.
 
-Every segment names the CRC of the one before it, and the digest of a tree. Forgetting changes both, but the chain's end
-must stay what it is: the checkpoint names it, and other servers compare it. So the chain is made anew from the first
-segment that held something of it up to the *joint*, the segment that the checkpoint ends with. The joint gets a note of
-a session that there never was, whose number makes the CRC what it had been.
+Every segment contains its predecessor's CRC and a tree digest, and erasing changes both. But the end of the chain must
+not change, because the checkpoint refers to it and other servers compare it. So the chain is rebuilt from the first
+affected segment up to the *joint*, a segment that the checkpoint already covers. The joint gets an origin note for a
+fake session, whose id is chosen to restore the joint's original CRC.
 
-    digests     of trees that held something of it are not named any more; the one named before them is named again
-    the joint   its CRC was made from all that stood before it, and so still tells 32 bits of what is forgotten: a
-                guess could be checked by it. Therefore a scratch znode of random data, written and deleted before, is
-                forgotten along. Without that data, the CRC reveals nothing.
+Two things could still leak the erased data:
 
-A server that was away, and whose log ends within the renewed part, has other CRCs there than this log. That is no fork:
-`Renewed` says where it is, and such a server gets the whole tree.
+- The digests of trees that contained it. Each is replaced by the last unaffected digest.
+- The joint's CRC, which depends on all earlier data, and so could confirm a guess. To prevent that, a scratch znode of
+  random data is created and deleted beforehand, and erased as well. Without that data, the CRC reveals nothing.
+
+A server that was down, and whose log ends within the rewritten range, has different CRCs there. That is not a fork:
+`RewrittenRange` records the range, and such a server gets a snapshot.
 """
 
 from __future__ import annotations
@@ -29,24 +30,24 @@ from zkstore.wire.segment import Segment
 
 _CRC_BITS: Final = 32
 _NOBODY: Final = 1 << 62
-"""No session has such a number: between its server's, in the highest byte, and the last 32 bits there is a time."""
+"""The base of the fake session ids. No real id matches, because a real one has a timestamp in these bits."""
 
 _NOTE_ORIGIN: Final = Origin("", (("zkstore", "no session: this number keeps the log's CRC as it was"),))
 
 
 class Renewed(NamedTuple):
-    """Ends of segments between these two, both not included, have other CRCs than they had."""
+    """The open range of zxids in which segments have been rewritten, and so have new CRCs."""
 
     after_zxid: int
     before_zxid: int
 
     def holds(self, zxid: int) -> bool:
-        """Whether the CRC at that end is another one than it was."""
+        """Return whether the CRC of a segment that ends at `zxid` has changed."""
         return self.after_zxid < zxid < self.before_zxid
 
 
 def follow(versions: PastVersions, segments: Iterable[Segment]) -> PastVersions:
-    """Have them know all that the log says of such znodes."""
+    """Feed `versions` the txns of all segments that may concern its znodes, and return it."""
     for segment in segments:
         if segment.first_zxid > versions.as_of_zxid:
             break
@@ -58,18 +59,18 @@ def follow(versions: PastVersions, segments: Iterable[Segment]) -> PastVersions:
 
 
 class Rechaining:
-    """Called with each segment of a log, from its start on, it gives the one that takes its place.
+    """A callable that takes each segment of a log, oldest first, and returns its replacement.
 
     Attributes:
-        renewed: which part was made anew; None where all stayed as it was.
+        rewritten: the range that has been rewritten, or None if nothing has changed.
     """
 
     def __init__(self, versions: PastVersions, joint: SegmentEnd) -> None:
         self.renewed: Renewed | None = None
         self._versions = versions
         self._joint = joint
-        self._named = (0, Tree.new().digest)  # the last digest that may be named
-        self._prev_crc: int | None = None  # of the segment before, where that is another one than it was
+        self._named = (0, Tree.new().digest)  # the last digest that reveals no erased data
+        self._prev_crc: int | None = None  # the previous segment's CRC, if it has changed
 
     def __call__(self, segment: Segment) -> Segment:
         is_digest_past = self._versions.were_there(segment.digest_zxid)
@@ -93,7 +94,7 @@ class Rechaining:
         return changed
 
     def _without(self, segment: Segment) -> Segment:
-        """Without what is past; its CRC may be wrong then."""
+        """Return the segment without the erased versions. The caller still has to relink it."""
         if not self._versions.wanted.may_stand_in(segment.data):
             return segment
         txns = segments_.txns(segment)
@@ -116,11 +117,11 @@ def _is(one: object, other: object) -> bool:
 
 
 def with_crc(segment: Segment, crc: int) -> Segment:
-    """The segment with a note that gives it that CRC."""
+    """Return the segment with an extra origin note that gives it the CRC `crc`."""
     txns, notes = segments_.txns(segment), segments_.notes(segment)
 
     def with_number(number: int) -> Segment:
-        """The segment with another number in its note."""
+        """Return the segment with `number` in the low bits of the note's session id."""
         return segments_.encode(
             txns,
             prev_zxid=segment.prev_zxid,
@@ -137,13 +138,14 @@ def with_crc(segment: Segment, crc: int) -> Segment:
 
 
 def _number_for(wanted: int, crc_of: Callable[[int], int]) -> int:
-    """The number of 32 bits, somewhere in a content of fixed length, that gives it a CRC.
+    """Return the 32-bit number for which `crc_of(number) == wanted`. The number is part of a fixed-length message.
 
-    A CRC is linear: each bit of the number flips certain bits of it, whatever the others are. So this is a system of 32
-    equations.
+    A CRC is linear: each bit of the number flips a fixed set of CRC bits, whatever the other bits are. So this solves
+    32 equations over GF(2) by Gaussian elimination.
     """
     unset = crc_of(0)
-    rows: dict[int, tuple[int, int]] = {}  # by their highest bit: what is flipped, and by which bits of the number
+    # highest flipped bit -> (flipped CRC bits, bits of the number that flip them)
+    rows: dict[int, tuple[int, int]] = {}
     for bit in range(_CRC_BITS):
         flips, number = _reduced(crc_of(1 << bit) ^ unset, 1 << bit, rows)
         rows[flips.bit_length()] = flips, number
@@ -151,7 +153,7 @@ def _number_for(wanted: int, crc_of: Callable[[int], int]) -> int:
 
 
 def _reduced(flips: int, number: int, rows: dict[int, tuple[int, int]]) -> tuple[int, int]:
-    """What is left to flip once all rows that can take a part in it did."""
+    """Reduce `flips` by the rows. Return the remaining flips, and the updated bits of the number."""
     for length in range(_CRC_BITS, 0, -1):
         if flips.bit_length() == length and length in rows:
             flips ^= rows[length][0]

@@ -1,10 +1,11 @@
-"""Recovery: from what lies on disk to the tree in memory, exactly, or not at all.
+"""Recovery: rebuilds the exact tree from the checkpoint and the log, or refuses to start.
 
-The checkpoint is a tree as of one zxid; the log continues there. Everything is checked on the way: the image's
-digest, each segment's CRC, that it continues the one before, and the digest that it names for an earlier end. A
-missing or unreadable checkpoint can be replaced by a snapshot, or an empty tree, and the unbroken log that follows it,
-because the digests prove the result. Damage after the checkpoint cannot be mended from here, so recovery names the
-place and refuses.
+The checkpoint is the tree at one zxid, and the log is replayed from there. Recovery verifies the checkpoint's digest,
+each segment's CRC, its link to its predecessor, and the digest that it carries for an earlier zxid.
+
+If the checkpoint is missing or unreadable, a snapshot or an empty tree can replace it, provided that the log continues
+from there without a gap. The digests verify the result. Damage in the log after the checkpoint cannot be repaired
+locally, so recovery raises an error that says where it is.
 """
 
 from __future__ import annotations
@@ -35,8 +36,9 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 DIGESTS_KEPT: Final = 64
-"""Digests of the last ends of segments: how far back the digest that a segment names may lie. It lags behind by the
-segments that were under way when it was proposed, a handful."""
+"""How many recent digests are kept to compare with those in later segments. A segment's digest lags by the segments
+that were in flight when it was proposed, which is only a handful.
+"""
 
 
 @dataclass(slots=True)
@@ -45,9 +47,9 @@ class RecoveryReport:
 
     Attributes:
         source: "nothing" (a new directory), "checkpoint", "snapshot" or "log".
-        image_zxid: of the checkpoint or snapshot that recovery began with; 0 where there was none.
-        segments, txns: replayed from the log.
-        warnings: sentences about what was not as it should be and could be healed.
+        image_zxid: the zxid of the checkpoint or snapshot that recovery started from, or 0.
+        segments, txns: how many were replayed from the log.
+        warnings: messages about problems that recovery worked around.
     """
 
     source: str
@@ -59,7 +61,7 @@ class RecoveryReport:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """The tree with all that the log holds; the newest segment, None in an empty log; and how it went."""
+    """The result of recovery: the tree, the newest segment (None in an empty log), and a report."""
 
     tree: Tree
     last_segment: Segment | None
@@ -76,13 +78,13 @@ def recover(
     up_to_zxid: int | None = None,
     loaded: tuple[Tree, Mark] | None = None,
 ) -> Recovered:
-    """The tree as of the log's end, or of the last end of a segment up to `up_to_zxid`.
+    """Recover the tree up to the end of the log, or up to the last segment that ends at or before `up_to_zxid`.
 
-    `is_suspect`: an attempt before this one did not come to an end. `loaded`: what the checkpoint holds, if that is
-    known; the tree is used.
+    `is_suspect` means that the previous start did not complete. `loaded` is the checkpoint's content, if it is already
+    in memory; its tree is modified in place.
 
-    An unreadable checkpoint that could be done without is moved to `damaged`, and the snapshot used takes its place.
-    Raises DamageError and FormatTooNewError.
+    If recovery succeeds without an unreadable checkpoint, that checkpoint is moved to `damaged`, and the snapshot that
+    was used replaces it. Raises DamageError and FormatTooNewError.
     """
     try:
         if is_suspect:
@@ -100,7 +102,7 @@ def recover(
         return _recover_without(missing, log, checkpoint, snapshots, damaged, up_to_zxid)
     tree, mark = loaded
     if mark.restarts_log and log.start != (mark.zxid, mark.crc):
-        # The image came from elsewhere and was just put in place: what else is here is not its past.
+        # The checkpoint has just been installed from elsewhere, so the log and snapshots belong to another history.
         for snapshot in snapshots.all():
             snapshots.remove(snapshot.zxid)
         log.restart(SegmentEnd(mark.zxid, mark.crc))
@@ -109,7 +111,7 @@ def recover(
 
 
 def _refuse_forgotten(log: Log, snapshots: Snapshots) -> None:
-    """A snapshot holds nothing that the log did not have on disk before; its name is enough to tell."""
+    """Raise DamageError if a snapshot is ahead of the log. Its txns were once in the log, so the log has lost them."""
     newest = snapshots.newest()
     if newest is not None and newest.zxid > log.end.zxid:
         raise _damage(
@@ -121,9 +123,9 @@ def _refuse_forgotten(log: Log, snapshots: Snapshots) -> None:
 
 
 def replay(tree: Tree, start: SegmentEnd, log: Log, *, up_to_zxid: int | None = None) -> RecoveryReport:
-    """Apply what the log holds after `start`, where the tree is, to its end or to the end of the segment `up_to_zxid`.
+    """Apply the log's segments after `start`, the tree's position, up to the end of the log or to `up_to_zxid`.
 
-    Raises DamageError with the first zxid that cannot be trusted. The tree is of no use then.
+    Raises a DamageError that names the first untrusted zxid. The tree is unusable after that.
     """
     report = RecoveryReport("log")
     if log.end.zxid < start.zxid or (log.end.zxid == start.zxid and log.end.crc != start.crc):
@@ -185,7 +187,7 @@ def _recover_without(
     damaged: Path,
     up_to_zxid: int | None,
 ) -> Recovered:
-    """Recover from the newest snapshot that is sound and that the log continues, or from the log alone."""
+    """Recover from the newest intact snapshot that the log continues, or else from the log alone."""
     _refuse_forgotten(log, snapshots)
     warnings = [f"The checkpoint cannot be used ({reason})"]
     for snapshot in reversed(snapshots.all()):
@@ -216,7 +218,7 @@ def _recover_without(
 
 
 def _adopt(snapshot: Snapshot, checkpoint: Checkpoint, damaged: Path) -> None:
-    """A copy of the snapshot becomes the checkpoint, so that the next one continues there."""
+    """Install a copy of the snapshot as the checkpoint, so that the next checkpoint can build on it."""
     draft = checkpoint.path.with_name(f".{checkpoint.path.name}.draft")
     shutil.rmtree(draft, ignore_errors=True)
     make_directory(draft)
@@ -238,16 +240,15 @@ def _damage(message: str, log: Log, zxid: int) -> DamageError:
     return error
 
 
-# --- the note of an orderly stop ----------------------------------------------------------------------
+# --- the clean-shutdown marker ------------------------------------------------------------------------
 #
-# It says with which tree the server ended, so that the next start can check that it finds the same one.
+# It identifies the tree at shutdown, so that the next start can check that it recovers the same one.
 
 
 def read_stop_note(directory: DataDirectory) -> tuple[CleanNote | None, DamageError | None]:
-    """The note of an orderly stop, and why it cannot be read, where it cannot.
+    """Return the clean-shutdown marker, if there is one, and the error, if it is unreadable.
 
-    The note can only refuse a start: it says what must be found. Without it the log still says what there was, so a
-    damaged note is no reason to refuse the start.
+    The marker is only an extra check, and the log is complete without it. So a damaged marker does not prevent a start.
     """
     try:
         return checked_json.read_clean_note(directory.clean), None
@@ -256,7 +257,7 @@ def read_stop_note(directory: DataDirectory) -> tuple[CleanNote | None, DamageEr
 
 
 def check_stop_note(note: CleanNote, tree: Tree, directory: DataDirectory) -> None:
-    """Raises DamageError where this is not the tree that the server stopped with."""
+    """Raise DamageError if the recovered tree contradicts the clean-shutdown marker."""
     if tree.zxid < note.zxid:
         raise DamageError(
             f"the server stopped in order at {note.zxid:#x}, but its data ends at {tree.zxid:#x}",
@@ -273,12 +274,15 @@ def check_stop_note(note: CleanNote, tree: Tree, directory: DataDirectory) -> No
         )
 
 
-# --- damage that cannot be healed in place ------------------------------------------------------------
+# --- damage that cannot be repaired in place ----------------------------------------------------------
 
 
 def add_repair_advice(error: DamageError, directory: DataDirectory) -> None:
-    """Add to the error the commands that save what is left: a repair of the directory, and a restore of the newest
-    sound snapshot, which is checked now. Both make a new directory."""
+    """Append the commands that salvage the data to the error's message.
+
+    One repairs the directory, and one restores the newest snapshot whose checksum is valid. Both create a new
+    directory.
+    """
     of = f"zkstore verify {quote(str(directory.root))}"
     if directory.log_root != directory.root:
         of += f" --log-directory {quote(str(directory.log_root))}"

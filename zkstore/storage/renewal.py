@@ -1,8 +1,7 @@
-"""LMDB files written anew, row by row, so that they hold what their tables hold and nothing else.
+"""Rewrites LMDB files row by row, so that they contain no remnants of deleted data.
 
-LMDB leaves what it deletes on free pages and between the rows of others, and the unused parts of a page that it writes
-may have what it wrote elsewhere long before. A new file that those bytes were never written to cannot have them. The
-old file serves until a rename puts the new one in its place.
+LMDB leaves deleted data on free pages and between rows, and the unused part of a page may hold bytes that it wrote
+elsewhere long ago. Only a new file is sure to be free of them. The old file stays in use until a rename replaces it.
 """
 
 from __future__ import annotations
@@ -30,31 +29,31 @@ from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.wire.segment import Segment
 
 DRAFT: Final = ".renewed"
-"""The directory of a file that is being made, beside the old one."""
+"""The name of the temporary directory in which the new file is built, beside the old one."""
 
 _ZNODES: Final = 2_000
 _LOG_DATABASES: Final = (b"segments", b"meta")
-_KEY: Final = bytes(16)  # of the rows' envelopes: only in the journal it means anything
+_KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
 
 
 class LogEnvironment(Environment):
-    """The log's environment, whose file may be exchanged while other threads read and write."""
+    """The log's environment, whose file can be replaced while other threads read and write."""
 
     @contextmanager
     def writing_held(self) -> Iterator[None]:
-        """Keeps other writers out while it is held. Reading goes on."""
+        """Block other writers for the duration of the block. Readers are not affected."""
         self.refuse_distrusted()
         with self._writing:
             yield
 
     def exchange(self, file: Path) -> None:
-        """Put another environment's file, which is closed, in the place of this one's. The caller holds writing.
+        """Replace this environment's file by `file`, which must be closed. The caller must hold `write_lock`.
 
-        Raises StorageError; if the file was exchanged by then, nothing more is written.
+        Raises StorageError. If the swap had already begun, the environment rejects all further writes.
         """
         with self._unread(), translating(self.path):
             sync_file(file)
-            # The descriptor shows other threads whether the file is still there, so it is never without one.
+            # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
             os.dup2(descriptor, self._descriptor, inheritable=False)
             os.close(descriptor)
@@ -72,7 +71,7 @@ class LogEnvironment(Environment):
 
 
 class LogDraft:
-    """The log's table, made anew below `path`: `follow` as often as there is more, then `finish`, then `close`."""
+    """Builds a new copy of the log's table in `path`. Call `catch_up` as often as needed, then `finish` and `close`."""
 
     def __init__(
         self, path: Path, source: SegmentTable, after: SegmentEnd, change: Callable[[Segment], Segment]
@@ -90,9 +89,9 @@ class LogDraft:
         return self._env.path / "data.mdb"
 
     def follow(self) -> int:
-        """Take the segments that have come since the last time; how many bytes that were.
+        """Copy the segments that were appended since the last call, and return their size in bytes.
 
-        Raises StorageError where the source does not continue what it had then.
+        Raises StorageError if the source has been truncated since then.
         """
         size = total = 0
         batch: list[Segment] = []
@@ -112,7 +111,7 @@ class LogDraft:
         return total + size
 
     def finish(self, source: Environment, facts: dict[bytes, Any]) -> None:
-        """Take the facts, some of them changed."""
+        """Copy the metadata of `source`, updated with `facts`."""
         with source.view() as view:
             rows = dict(view.cursor(db=source.databases[b"meta"]).iternext())
         rows |= {name: msgpack.packb(value) for name, value in facts.items()}
@@ -131,10 +130,10 @@ class LogDraft:
 def renew_image(
     path: Path, draft: Path, crc: int | None, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
 ) -> None:
-    """Make the image of a tree at `path` anew in `draft`, with the records that `forget` gives for paths and theirs.
+    """Rewrite the tree image at `path` into `draft`, replacing each record by `forget(path, record)`.
 
-    It is tied to the log by `crc`; None is as it was. Raises DamageError, DiskFullError, StorageError, and what `go_on`
-    does, which is called now and then.
+    `crc` ties the new image to the log; None keeps the old CRC. `go_on` is called periodically, and may raise to
+    cancel. Raises DamageError, DiskFullError and StorageError.
     """
     shutil.rmtree(draft, ignore_errors=True)
     source = Environment(path, image.DATABASES, read_only=True)
@@ -157,7 +156,7 @@ def renew_image(
 def _copy_znodes(
     source: Environment, target: Environment, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
 ) -> int:
-    """Returns by how much the digest changes."""
+    """Copy all znodes, and return the change in the tree's digest."""
     difference = 0
     rows = image.znodes(source)
     while batch := list(islice(rows, _ZNODES)):

@@ -1,13 +1,13 @@
-"""How much history is kept: a byte budget for old snapshots and the old part of the log.
+"""The retention policy: decides which old snapshots and log segments to purge, to stay within a byte budget.
 
-Always kept, whatever the budget: the log after the newest checkpoint, the newest snapshot and the log after that.
-Together they are the second way back, should the checkpoint be unreadable. Without any snapshot that way begins at
-the log's start, so nothing of the log is dropped. What is older is history: of use to learners that are far behind,
-and to people who want to see the tree as it was. The oldest goes first.
+Whatever the budget, it keeps the log after the checkpoint, the newest snapshot, and the log after that snapshot. The
+latter two are the fallback if the checkpoint becomes unreadable. Without a snapshot, the fallback is the whole log, so
+nothing is purged. Everything older is history, which serves learners that are far behind and users who want to see an
+earlier tree. The oldest history is purged first.
 
-The past can be seen from the oldest snapshot on that the log continues, or from the very beginning while the log has
-it. So where snapshots are too many by their number alone, that one stays, and those that go lie between others: the
-rest are spread over the log, and when the budget takes the oldest, the next one is not far from there.
+History can be read from the oldest snapshot that the log continues, or from zxid 0 while the log is complete. So if
+only the number of snapshots is too high, the oldest one is kept and one in the middle is purged. That spreads the
+snapshots over the log, and little history is lost when the budget later forces out the oldest.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from zkstore.model.zxid import counter_of, epoch_of
 
 @dataclass(frozen=True, slots=True)
 class Holdings:
-    """What there is.
+    """The snapshots and the log that are currently on disk.
 
     Attributes:
-        snapshots: (zxid, bytes), oldest first.
-        log_start_zxid: the zxid that the oldest segment continues.
-        log_bytes: used by all segments.
-        checkpoint_zxid: of the newest checkpoint, 0 where there is none.
+        snapshots: (zxid, bytes) for each, oldest first.
+        log_start_zxid: the zxid that precedes the oldest segment.
+        log_bytes: the size of all segments.
+        checkpoint_zxid: the checkpoint's zxid, or 0 if there is none.
     """
 
     snapshots: Sequence[tuple[int, int]]
@@ -37,7 +37,7 @@ class Holdings:
 
 @dataclass(frozen=True, slots=True)
 class DropSnapshot:
-    """The snapshot of `zxid` is to be removed."""
+    """Remove the snapshot of `zxid`."""
 
     zxid: int
 
@@ -50,10 +50,10 @@ class DropLog:
 
 
 def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int) -> DropSnapshot | DropLog | None:
-    """The next thing to go, or None when all is within bounds or all that is left must stay.
+    """Return what to purge next, or None if the limits are met or nothing more may be purged.
 
-    `snapshots_kept` is the most there may be; at least one stays. Ask again after every step: pages are freed in
-    ways that only the disk knows.
+    `snapshots_kept` is a maximum, and at least one snapshot is always kept. Call this again after every step, because
+    the space that a step frees cannot be predicted.
     """
     snapshots = history.snapshots
     if len(snapshots) > max(snapshots_kept, 1):
@@ -70,10 +70,10 @@ def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int)
 
 
 def _surplus(history: Holdings, history_bytes_max: int) -> int:
-    """The snapshot that is missed least: the first one that follows too soon on what is before it; else the oldest."""
+    """Return the zxid of the least useful snapshot: the first that is too close to its predecessor, or the oldest."""
     start_zxid, zxids = history.log_start_zxid, [zxid for zxid, _ in history.snapshots]
-    begins = zxids if start_zxid else [0, *zxids]  # from where the log can be followed
-    gaps = len(begins) - 2  # once one has gone
+    begins = zxids if start_zxid else [0, *zxids]  # the zxids from which the log can be replayed
+    gaps = len(begins) - 2  # after one has been removed
     if zxids[0] < start_zxid or not gaps:
         return zxids[0]
     distances = [_txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
@@ -85,5 +85,5 @@ def _surplus(history: Holdings, history_bytes_max: int) -> int:
 
 
 def _txns_between(zxid: int, later_zxid: int) -> int:
-    """A lower bound: the length of an epoch that ended in between is not known here."""
+    """Return a lower bound on the txns between two zxids. The lengths of earlier epochs are not known here."""
     return later_zxid - zxid if epoch_of(zxid) == epoch_of(later_zxid) else counter_of(later_zxid)

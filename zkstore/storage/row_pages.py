@@ -1,13 +1,13 @@
-"""How the log's table stores a long row: in pieces of one page each, so that any free page will do.
+"""Splits the segment table's long rows into chunks of one LMDB page each, so that any free page can be reused.
 
-LMDB puts a long value on neighbouring pages. Where history is dropped as fast as it is written, free pages lie
-scattered, and the search for long stretches of them takes most of a core and halves the writes a second. With
-pieces of two or four pages the list of free pages grows, and each write has to write that list again.
+LMDB stores a long value on contiguous pages. If history is purged as fast as it is written, the free pages are
+scattered, and the search for contiguous runs dominates the cost of a write. With chunks of two or four pages, the free
+list keeps growing, and each commit has to rewrite it.
 
-    key     zxid, 8 bytes; from the second piece on, its number, 4 bytes, after that
+    key     zxid, 8 bytes; from the second chunk on, followed by the chunk's number, 4 bytes
     value   the next part of the row
 
-The segment's checksum tells whether all pieces are there.
+The segment's checksum detects a missing chunk.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from struct import Struct
 from typing import Final
 
 PIECE_BYTES: Final = 4096 - 16
-"""Fills a page, with LMDB's header."""
+"""One page, minus LMDB's page header."""
 
 _ZXID: Final = Struct(">Q")
 KEY_BYTES: Final = _ZXID.size
@@ -27,22 +27,22 @@ _NUMBERED: Final = Struct(">QI")
 
 
 def key_of(zxid: int) -> bytes:
-    """Where the row of the segment begins that has this first zxid."""
+    """Return the key of the first chunk of the segment with this first zxid."""
     return _ZXID.pack(zxid)
 
 
 def after(key: bytes) -> bytes:
-    """A key that sorts after all pieces of the row that begins at `key`, and before the next row."""
+    """Return a key that sorts after all chunks of the row at `key`, and before the next row."""
     return key + _AFTER
 
 
 def zxid_of(key: bytes) -> int:
-    """The first zxid of the segment that a piece belongs to. Raises struct.error for another sort of key."""
+    """Return the first zxid of the segment that a chunk belongs to. Raises struct.error if the key is too short."""
     return int(_ZXID.unpack_from(key)[0])
 
 
 def cut(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
-    """The pieces of a row, with their keys, in the order of these."""
+    """Split a row into (key, chunk) pairs, in key order."""
     pieces = [(_ZXID.pack(zxid), row[:PIECE_BYTES])]
     for number, at in enumerate(range(PIECE_BYTES, len(row), PIECE_BYTES), 1):
         pieces.append((_NUMBERED.pack(zxid, number), row[at : at + PIECE_BYTES]))
@@ -50,7 +50,7 @@ def cut(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def joined(pieces: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Whole rows from pieces in the order of their keys; each with the key of its first piece."""
+    """Reassemble rows from chunks in key order. Yield each row with the key of its first chunk."""
     for key, row_pieces in groupby(pieces, _beginning):
         yield key, b"".join([piece for _, piece in row_pieces])
 

@@ -1,7 +1,7 @@
-"""The chain that segments form: each names the zxid and the CRC of the one before it.
+"""Checks the chain that segments form: each one names the last zxid and the CRC of its predecessor.
 
-Every reader of segments checks here that one follows the other. What is missing or does not fit is a DamageError that
-names the first zxid which cannot be trusted.
+Every reader of segments uses these checks. A gap or a mismatch raises a DamageError that names the first untrusted
+zxid.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ADVICE: Final = (
 
 
 class SegmentEnd(NamedTuple):
-    """An end of the chain: the last zxid of a segment and its CRC; both 0 before the very first."""
+    """A position in the chain: a segment's last zxid and its CRC. Both are 0 before the first segment."""
 
     zxid: int
     crc: int
@@ -39,12 +39,12 @@ def check(previous: SegmentEnd, segment: Segment, where: Path) -> None:
 
 
 def missing(zxid: int, segment: Segment, where: Path) -> DamageError:
-    """The error for a hole between `zxid` and `segment`."""
+    """Return the error for a gap between `zxid` and `segment`."""
     return damage(f"segments are missing between {zxid:#x} and {segment.prev_zxid:#x}", zxid + 1, where)
 
 
 def damage(message: str, zxid: int, where: Path) -> DamageError:
-    """The error for a log that cannot be trusted from `zxid` on."""
+    """Return the error for a log that cannot be trusted from `zxid` on."""
     error = DamageError(message, where=where, advice=ADVICE)
     error.zxid = zxid
     return error

@@ -1,8 +1,8 @@
-"""The table of a log's segments, in LMDB: each in its envelope, under its first zxid, a long one in `row_pages`.
+"""The LMDB table that stores the log's segments, each in its envelope and keyed by its first zxid.
 
-It takes whole batches and knows nothing of the journal that they come from. Reading goes on beside writing, in short
-views, so that no reader keeps the map from growing. All that is read is checked; all that is written is on disk when
-the call returns.
+Long rows are split by `row_chunks`. The table takes whole batches and knows nothing about the journal. Reads may run
+concurrently with writes, and use short views so that no reader keeps the map from growing. Every read is verified, and
+every write is durable when the call returns.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 SLICE_BYTES: Final = 4 << 20
-"""Read in one view: bounds how long a reader keeps the map from growing and the interpreter from the loop."""
+"""The most that is read in one view. It bounds how long a reader blocks map growth and holds up the event loop."""
 
 _SLICE_SEGMENTS: Final = 256
 
 
 class SegmentTable:
-    """The table "segments" of `env`. The table "meta" says where its chain starts.
+    """The table "segments" of `env`. The start of its chain is stored in the table "meta".
 
     Attributes:
-        end: the newest segment's end; where there is none, what the next one continues.
+        end: the end of the newest segment, or the chain's start if the table is empty.
     """
 
     def __init__(self, env: Environment, path: Path) -> None:
@@ -40,7 +40,7 @@ class SegmentTable:
         newest = self.last()
         self.end = self.start() if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
 
-    # Asked for within a view or a batch: the environment's file may be exchanged between two of them.
+    # Look these up within each view or batch, because the environment's file may be replaced between two of them.
     @property
     def _segments(self) -> Any:
         return self._env.databases[b"segments"]
@@ -50,27 +50,27 @@ class SegmentTable:
         return self._env.databases[b"meta"]
 
     def start(self) -> SegmentEnd:
-        """What the oldest segment continues."""
+        """Return the zxid and CRC that precede the oldest segment."""
         with self._env.view() as view:
             value = view.get(b"start", db=self._meta)
         return SegmentEnd(0, 0) if value is None else SegmentEnd(*msgpack.unpackb(value))
 
     def used_bytes(self) -> int:
-        """Bytes of the pages that hold segments. The file never shrinks; freed pages are used again."""
+        """Return the size of the pages that hold segments. The file never shrinks, but freed pages are reused."""
         with self._env.view() as view:
             return self._env.bytes_in(view, b"segments")
 
     # --- reading ----------------------------------------------------------------------------------
 
     def last(self) -> Segment | None:
-        """The newest segment, checked; None in an empty table."""
+        """Return the newest segment, verified, or None if the table is empty."""
         with self._env.view() as view:
             cursor = view.cursor(db=self._segments)
             row = _row_at(cursor) if cursor.last() else None
         return None if row is None else self._decoded(*row)
 
     def read(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
-        """The segments from the one on that holds the first zxid after `after_zxid`, `slice_bytes` in one view."""
+        """Yield the segments that hold zxids after `after_zxid`, reading about `slice_bytes` per view."""
         while batch := self._slice(after_zxid, slice_bytes):
             for key, stored in batch:
                 segment = self._decoded(key, stored)
@@ -78,7 +78,7 @@ class SegmentTable:
                 yield segment
 
     def _slice(self, after_zxid: int, bytes_max: int) -> list[tuple[bytes, bytes]]:
-        """Some stored segments in one short view: the one that holds the first zxid after `after_zxid`, and more."""
+        """Read some rows in one short view, starting with the one that holds the first zxid after `after_zxid`."""
         rows: list[tuple[bytes, bytes]] = []
         if after_zxid >= self.end.zxid:
             return rows
@@ -95,15 +95,17 @@ class SegmentTable:
         return rows
 
     def _go_to(self, cursor: Any, zxid: int) -> bool:
-        """Put the cursor at the beginning of the segment that holds this zxid; else of the one that follows, or else of
-        the last one. Whether there is any."""
+        """Move the cursor to the segment that holds `zxid`, or else to the next one, or else to the last one.
+
+        Returns False if the table is empty.
+        """
         wanted = row_pages.key_of(zxid)
         if cursor.set_range(wanted):
             first_key = _beginning(cursor)
             if first_key == wanted or self._decoded(*_row_at(cursor)).prev_zxid < zxid:
                 return bool(cursor.set_range(first_key))
             cursor.set_range(first_key)
-            if not cursor.prev():  # It begins earlier and ends later.
+            if not cursor.prev():  # The segment that holds `zxid` starts earlier.
                 return bool(cursor.first())
         elif not cursor.last():
             return False
@@ -123,14 +125,14 @@ class SegmentTable:
             raise segment_chain.damage(message, zxid, self._path)
         return segment
 
-    # --- writing: all raise DiskFullError, after which all is as it was, and StorageError ---------
+    # --- writing: each method may raise DiskFullError, which changes nothing, and StorageError ----
 
     def put(self, segments: Sequence[Segment], key: bytes) -> None:
-        """Put segments after the last one, in envelopes of the generation `key`."""
+        """Append segments, in envelopes with the generation key `key`."""
         rows = [row for each in segments for row in row_pages.cut(each.first_zxid, envelope.wrap(each, key))]
 
         def put_all(batch: Any) -> None:
-            """In one batch, at the end of the table: zxids only grow."""
+            """Write all rows in one batch. Zxids only grow, so LMDB can append them."""
             failpoints.hit("log.settle.before_write", lmdb_error)
             batch.cursor(db=self._segments).putmulti(rows, append=True)
             failpoints.hit("log.settle.before_sync", lmdb_error)
@@ -140,15 +142,15 @@ class SegmentTable:
         self.end = SegmentEnd(segments[-1].last_zxid, segments[-1].crc)
 
     def drop_before(self, zxid: int, at_most: int, bytes_max: int | None = None) -> tuple[int, SegmentEnd | None]:
-        """Drop up to `at_most` of the oldest segments, those that end at or before `zxid`, but never the last of all.
+        """Purge up to `at_most` segments that end at or before `zxid`. The newest segment always stays.
 
-        It stops earlier once `bytes_max` have gone. Returns how many went, and where the chain begins now;
-        None where it begins as before.
+        This stops early once `bytes_max` have been freed. Returns how many segments were purged, and the chain's new
+        start, or None if the start is unchanged.
         """
         last_dropped = row_pages.key_of(zxid + 1)
 
         def drop(batch: Any) -> tuple[int, SegmentEnd | None]:
-            """In one batch with the new start."""
+            """Delete the rows and store the new start in the same batch."""
             failpoints.hit("log.drop.before_write", lmdb_error)
             cursor = batch.cursor(db=self._segments)
             count = size = 0
@@ -157,12 +159,12 @@ class SegmentTable:
                 oldest = _beginning(cursor)
                 if not cursor.set_range(row_pages.after(oldest)):
                     break
-                # Most need not be read: what begins by then continues one that ends by then.
+                # Most rows need not be decoded: if the next segment starts by `zxid` + 1, this one ends by `zxid`.
                 if _beginning(cursor) > last_dropped and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
                     break
                 cursor.set_range(oldest)
                 while _beginning(cursor) == oldest:
-                    cursor.delete()  # which moves the cursor on to the one that follows
+                    cursor.delete()  # This also moves the cursor to the next chunk.
                     size += row_pages.PIECE_BYTES
                 count += 1
             if not count:
@@ -179,10 +181,10 @@ class SegmentTable:
         return dropped
 
     def drop_after(self, end: SegmentEnd) -> None:
-        """Drop every segment after `end`, where one ends or the chain starts."""
+        """Remove every segment after `end`, which is the end of a segment or the start of the chain."""
 
         def drop(batch: Any) -> None:
-            """All that begin after it, however many: in one batch, so that no hole can be left."""
+            """Delete all of them in one batch, however many there are, so that a crash cannot leave a gap."""
             failpoints.hit("log.cut.before_write", lmdb_error)
             cursor = batch.cursor(db=self._segments)
             has_row = cursor.set_range(row_pages.key_of(end.zxid + 1))
@@ -196,10 +198,10 @@ class SegmentTable:
         self.end = end
 
     def restart(self, start: SegmentEnd) -> None:
-        """Drop all segments: the next one continues `start`."""
+        """Remove all segments, and make `start` the start of the chain."""
 
         def replace(batch: Any) -> None:
-            """The old segments go in the same batch in which the new start comes."""
+            """Empty the table and store the new start in the same batch."""
             failpoints.hit("log.restart.before_write", lmdb_error)
             batch.drop(self._segments, delete=False)
             batch.put(b"start", msgpack.packb(start), db=self._meta)
@@ -210,11 +212,11 @@ class SegmentTable:
 
 
 def _beginning(cursor: Any) -> bytes:
-    """The key of the first piece of the row at one of whose pieces the cursor stands."""
+    """Return the key of the first chunk of the row under the cursor."""
     return bytes(cursor.key()[: row_pages.KEY_BYTES])
 
 
 def _row_at(cursor: Any) -> tuple[bytes, bytes]:
-    """The whole row at one of whose pieces the cursor stands; it stands at its beginning then, or after it."""
+    """Return the whole row under the cursor. This moves the cursor."""
     cursor.set_range(_beginning(cursor))
     return next(row_pages.joined(cursor.iternext()))

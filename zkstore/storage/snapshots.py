@@ -1,8 +1,7 @@
-"""Snapshots: compact, immutable copies of the checkpoint, each complete in itself, in a directory named by its zxid.
+"""Snapshots: compacted, immutable, self-contained copies of the checkpoint, each in a directory named by its zxid.
 
-Beside the copy lies its checksum, so that a damaged file is found before LMDB follows a wrong pointer in it. A
-snapshot appears under its name by one rename, when all of it is on disk; what a crash leaves has another name and is
-removed by the next snapshot.
+A checksum file beside the copy detects corruption before LMDB can follow a bad pointer. A snapshot is built in a
+temporary directory, synced, and then renamed. The next snapshot removes whatever a crash left behind.
 """
 
 from __future__ import annotations
@@ -49,10 +48,10 @@ class Snapshot(NamedTuple):
 
 
 class Snapshots:
-    """All snapshots below `path`, which need not exist yet.
+    """All snapshots in the directory `path`, which need not exist yet.
 
     Attributes:
-        haste: set it while a caller waits for the snapshot under way; otherwise the copy spares the disk.
+        urgency: set it while a caller waits for the snapshot in progress. Otherwise the copy is paced.
     """
 
     def __init__(self, path: Path) -> None:
@@ -60,20 +59,20 @@ class Snapshots:
         self.haste = Haste()
 
     def all(self) -> list[Snapshot]:
-        """Every snapshot, oldest first."""
+        """Return all snapshots, oldest first."""
         if not self.path.is_dir():
             return []
         entries = [entry for entry in self.path.iterdir() if _NAME.fullmatch(entry.name)]
         return sorted(Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_going(entry))
 
     def newest(self) -> Snapshot | None:
-        """The snapshot with the highest zxid, if there is any."""
+        """Return the snapshot with the highest zxid, or None."""
         return max(self.all(), default=None)
 
     def take(self, checkpoint: Checkpoint, zxid: int) -> Snapshot:
-        """Copy the checkpoint, which is of `zxid`. Nothing happens where there is such a snapshot.
+        """Copy the checkpoint, which is at `zxid`, unless that snapshot already exists.
 
-        Raises DiskFullError, GivenUpError and StorageError; nothing is left behind then.
+        Raises DiskFullError, GivenUpError and StorageError, and leaves nothing behind in that case.
         """
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
         if directory_moves.is_going(snapshot.path):
@@ -81,7 +80,7 @@ class Snapshots:
         if snapshot.path.exists():
             return snapshot
         draft = self.path / _DRAFT
-        self._remove_draft()  # a crash may have left one
+        self._remove_draft()  # A crash may have left one.
         try:
             with translating(self.path):
                 failpoints.hit("snapshot.take.before")
@@ -98,7 +97,7 @@ class Snapshots:
         return snapshot
 
     def remove(self, zxid: int) -> None:
-        """Remove a snapshot; first its name, so that no half of it is ever taken for one. Raises StorageError."""
+        """Remove a snapshot. It is renamed first, so that a partly deleted one is never used. Raises StorageError."""
         self._remove_draft()
         with translating(self.path):
             failpoints.hit("snapshot.remove.before_rename")
@@ -107,10 +106,13 @@ class Snapshots:
         self._remove_draft()
 
     def replace(self, zxid: int, draft: Path) -> None:
-        """Put another image of the same moment in a snapshot's place, whose file is below `draft`. A crash in between
-        leaves either, or none of them, which costs a server nothing but that view of the past. Raises StorageError."""
+        """Replace a snapshot by the image in `draft`, which is of the same zxid. Raises StorageError.
+
+        A crash leaves the old one, the new one or neither. In the last case, the server loses only access to that part
+        of the history.
+        """
         with translating(draft):
-            sync_file(draft / "data.mdb")  # its length, too, which the checksum is made of
+            sync_file(draft / "data.mdb")  # This syncs the length too, which the checksum depends on.
         replace_file(draft / "checksum", b"%08x\n" % file_checksum(draft / "data.mdb"))
         self.remove(zxid)
         with translating(self.path):
@@ -118,14 +120,14 @@ class Snapshots:
             sync_directory(self.path)
 
     def finish_removing(self) -> None:
-        """Remove what is left of snapshots that could not be renamed. A failure is only logged: `all` skips them."""
+        """Finish removing snapshots that could not be renamed. A failure is only logged, because `all` skips them."""
         try:
             directory_moves.finish(self.path)
         except StorageError as error:
             logger.error("an old snapshot is not removed. %s", error)
 
     def _remove_draft(self) -> None:
-        """Once its name is gone from the disk, too: else a power cut may bring back a snapshot without its files."""
+        """Delete the temporary directory. Sync its rename first, or a power cut could revive an empty snapshot."""
         if (self.path / _DRAFT).exists():
             with translating(self.path):
                 sync_directory(self.path)
@@ -138,8 +140,10 @@ class Snapshots:
 
 
 def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tree, Mark]:
-    """The tree in a snapshot; checksum, zxid and digest compared. Raises FormatTooNewError, DamageError and
-    StorageError."""
+    """Load a snapshot's tree, and verify its checksum, zxid and digest.
+
+    Raises FormatTooNewError, DamageError and StorageError.
+    """
     try:
         check(snapshot)
     except DamageError as damage:
@@ -153,12 +157,12 @@ def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tr
 
 
 def open_image(path: Path) -> Environment:
-    """A snapshot's environment, for reading; the caller closes it. One process may have it open once."""
+    """Open a snapshot's environment for reading. The caller closes it. LMDB allows only one open per process."""
     return Environment(path, image.DATABASES, read_only=True)
 
 
 def check(snapshot: Snapshot) -> None:
-    """Compare a snapshot's file with its checksum. Raises DamageError."""
+    """Verify a snapshot's checksum. Raises DamageError."""
     file = snapshot.path / "data.mdb"
     try:
         failpoints.hit("snapshot.check")
@@ -172,12 +176,12 @@ def check(snapshot: Snapshot) -> None:
 
 
 def size_bytes(snapshot: Snapshot) -> int:
-    """Disk space that a snapshot takes."""
+    """Return the disk space that a snapshot uses."""
     return bytes_below(snapshot.path)
 
 
 def file_checksum(file: Path) -> int:
-    """The CRC-32 of all of it."""
+    """Return the CRC-32 of a whole file."""
     checksum = 0
     with file.open("rb") as content:
         while piece := content.read(_READ_BYTES):
@@ -185,18 +189,18 @@ def file_checksum(file: Path) -> int:
     return checksum
 
 
-# --- snapshots on their way to learners ---------------------------------------------------------------
+# --- snapshots that are being sent to learners --------------------------------------------------------
 #
-# They are read row by row while the server goes on. LMDB lets a process open a file only once, so the senders of one
-# snapshot share it. An open snapshot stays readable to its end, even if a purge removes its name meanwhile.
+# They are read row by row while the server keeps running. LMDB lets a process open a file only once, so all senders of
+# a snapshot share one environment. An open snapshot stays readable even if a purge removes it.
 
 
 class Outgoing:
-    """One sending of a snapshot; made by `OutgoingTrees.open`.
+    """One transfer of a snapshot to a learner, created by `OutgoingSnapshots.open`.
 
     Attributes:
-        mark: what it is of.
-        sessions: those that were alive then.
+        mark: the snapshot's zxid, digest and log CRC.
+        sessions: the sessions that were alive at that zxid.
     """
 
     def __init__(self, shared: _Shared, mark: Mark) -> None:
@@ -205,29 +209,29 @@ class Outgoing:
         self.sessions: dict[int, SessionRecord] = image.sessions(shared.env)
 
     def rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """All znodes as (path, record). Raises DamageError."""
+        """Yield all znodes as (path, record). Raises DamageError."""
         yield from image.znodes(self._shared.env)
 
     def close(self) -> None:
-        """Release the snapshot. Call it once no `rows` are read any more."""
+        """Release the snapshot. No thread may still be reading `rows`."""
         self._shared.let_go()
 
 
 class OutgoingTrees:
-    """The snapshots that are being sent. For one thread; rows may be read in other threads."""
+    """The snapshots that are being sent. Only one thread may use this object, but others may read the rows."""
 
     def __init__(self) -> None:
         self._open: dict[int, _Shared] = {}
 
     def open(self, snapshot: Snapshot) -> Outgoing:
-        """Begin to send a snapshot. Raises DamageError if its checksum does not fit, or it holds no tree."""
+        """Open a snapshot for sending. Raises DamageError if its checksum does not match, or if it holds no tree."""
         with translating(snapshot.path):
             failpoints.hit("sync.tree.open")
         shared = self._open.get(snapshot.zxid)
         if shared is None or not shared.users:
             check(snapshot)
             shared = self._open[snapshot.zxid] = _Shared(open_image(snapshot.path))
-        shared.users += 1  # Before anything is read, because another sender may release it in another thread.
+        shared.users += 1  # Count this reader before reading, because another sender may release it in another thread.
         try:
             mark = image.read_mark(shared.env)
             if mark is None or mark.zxid != snapshot.zxid:
@@ -241,14 +245,14 @@ class OutgoingTrees:
 
 
 class _Shared:
-    """An open snapshot, and how many read it."""
+    """An open snapshot with a reference count."""
 
     def __init__(self, env: Environment) -> None:
         self.env = env
         self.users = 0
 
     def let_go(self) -> None:
-        """Count one reader less, and close the snapshot after the last."""
+        """Drop one reference, and close the snapshot after the last one."""
         self.users -= 1
         if not self.users:
             self.env.close()

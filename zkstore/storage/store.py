@@ -1,13 +1,13 @@
-"""The store: one server's data directory, opened, and everything that can be done with it.
+"""The store: one server's open data directory, and the entry point to its log, checkpoint and snapshots.
 
     store = Store.open(Path("data"))
     recovered = store.recover()
-    store.append([segment])             # on disk when it returns
+    store.append([segment])             # durable when it returns
     ...
-    store.close(CleanNote(tree.zxid, tree.digest, now_ms))
+    store.close(ShutdownMarker(tree.zxid, tree.digest, now_ms))
 
-Threads: `append` and the facts in `log` belong to one caller at a time, checkpoints with snapshots and purging to
-another one at a time; these two, and any number of readers of `log`, may run in different threads at once.
+One thread at a time may append and write the log's metadata. One thread at a time may write checkpoints, take snapshots
+and purge. These two, and any number of readers of `log`, may run concurrently.
 """
 
 from __future__ import annotations
@@ -55,17 +55,17 @@ from zkstore.wire.segment import Segment
 logger = logging.getLogger(__name__)
 
 SNAPSHOTS_KEPT: Final = 3
-"""Default of `autopurge.snapRetainCount`; the same number as Apache's."""
+"""The default of `autopurge.snapRetainCount`, the same as Apache's."""
 
 PURGE_SEGMENTS: Final = 256
-"""Segments dropped in one batch: the log's writer waits for it once, for about a millisecond."""
+"""The most segments purged in one batch. The log's writer may have to wait for a batch, about a millisecond."""
 
 _PURGE_BYTES: Final = 4 << 20
-"""LMDB reads each page that it frees. With little memory for the system's cache, they come from the disk one by one."""
+"""The most bytes purged in one batch. LMDB reads each page that it frees, from disk if the page cache is small."""
 
 
 class Sizes(NamedTuple):
-    """Disk space in bytes. Of the log: its file, and in it what segments take; the rest waits for reuse."""
+    """Disk usage in bytes. The log's file is larger than `log_used_bytes` by its free pages."""
 
     total_bytes: int
     log_file_bytes: int
@@ -75,12 +75,12 @@ class Sizes(NamedTuple):
 
 
 class Store:
-    """An opened data directory; made by `Store.open`.
+    """An open data directory, created by `Store.open`.
 
     Attributes:
-        directory: where everything lies.
-        log, checkpoint, snapshots: its parts, to be read freely; written through the store.
-        is_new: the directory was made by this call of `open`.
+        directory: the paths within the data directory.
+        log, checkpoint, snapshots: its parts. Read them directly, but write through the store.
+        is_new: whether this call of `open` initialised the directory.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class Store:
         self._is_suspect = is_suspect
         self._outgoing = OutgoingTrees()
         self._expected: Tree | None = None
-        self._stuck: set[int] = set()  # snapshots that the purge under way could not remove
+        self._stuck: set[int] = set()  # snapshots that the current purge could not remove
 
     @classmethod
     def open(
@@ -120,7 +120,7 @@ class Store:
         snapshots_kept: int = SNAPSHOTS_KEPT,
         map_bytes: int = MAP_BYTES,
     ) -> Store:
-        """Own the data directory, making it where it is new.
+        """Lock and open the data directory, creating it if necessary.
 
         Raises DirectoryInUseError, DirectoryUnusableError, FormatTooNewError, DamageError and other StorageErrors.
         """
@@ -134,7 +134,7 @@ class Store:
                 directory_moves.finish(owned)
             Snapshots(directory.snapshots).finish_removing()
             is_suspect = directory.opening.exists()
-            with suppress(OSError):  # on a full disk a server starts all the same
+            with suppress(OSError):  # A server must be able to start on a full disk.
                 directory.opening.touch()
             failpoints.hit("store.opening_noted")
             lmdb_conversion.convert(directory)
@@ -161,15 +161,14 @@ class Store:
         )
 
     def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, Mark] | None = None) -> Recovered:
-        """The tree with everything that was ever appended. Call it once, before all else.
+        """Recover the tree with every txn that was appended. Call this once, before anything else.
 
-        With `committed_only`, as a member of an ensemble needs it, with everything that is known to be committed: the
-        digest that a segment names is of a tree that was committed when the segment was proposed. What the log holds
-        after it (`tail`) may yet be agreed on, or not.
+        An ensemble member passes `committed_only`, to apply only the txns that are known to be committed. The digest in
+        a segment is of a tree that was committed when the segment was proposed. The segments after that zxid (`tail`)
+        may still be committed or truncated.
 
-        `loaded`: what the checkpoint holds, where that is in memory already; the tree is used.
-
-        Raises DamageError: what is on disk is not what was written, and cannot be healed from here.
+        `loaded` is the checkpoint's content, if it is already in memory; its tree is modified in place. Raises
+        DamageError if the data is corrupt and cannot be repaired locally.
         """
         try:
             failpoints.hit("store.recover.before")
@@ -183,7 +182,7 @@ class Store:
             self.directory.opening.unlink(missing_ok=True)
 
     def tail(self, recovered: Recovered) -> list[Segment]:
-        """The segments after the recovered tree."""
+        """Return the segments after the recovered tree."""
         return list(self.log.read(recovered.tree.zxid))
 
     def _recover(self, committed_only: bool, loaded: tuple[Tree, Mark] | None) -> Recovered:
@@ -217,13 +216,13 @@ class Store:
         return recovered
 
     def append(self, segments: Sequence[Segment]) -> None:
-        """Put segments after the last one; on disk when this returns. See `Log.append`."""
+        """Append segments to the log. They are durable when this returns. See `Log.append`."""
         self.log.append(segments)
 
     def truncate_after(self, zxid: int) -> Recovered:
-        """Forget what was appended after `zxid`, the end of a segment: it was never committed. The tree without it.
+        """Remove the uncommitted segments after `zxid`, the end of a segment, and recover the tree without them.
 
-        Raises StorageError where the log cannot be cut there, or the checkpoint holds more already.
+        Raises StorageError if no segment ends there, or if the checkpoint is already past it.
         """
         if zxid < self._checkpoint_zxid:
             raise StorageError(
@@ -234,7 +233,7 @@ class Store:
         return self.recover()
 
     def close(self, note: CleanNote | None = None) -> None:
-        """Release the directory. Pass `note` after an orderly stop."""
+        """Close the store and unlock the directory. Pass the marker `note` on a clean shutdown."""
         try:
             self.checkpoint.abandon()
             self.log.close()
@@ -246,7 +245,7 @@ class Store:
             _release(self._locks)
 
     def abandon(self) -> None:
-        """Release the directory as a dying process does: the next start finds what a crash leaves."""
+        """Close the store without flushing, so that the next start finds what a crash would leave."""
         try:
             self.checkpoint.abandon()
             self.log.abandon()
@@ -256,48 +255,47 @@ class Store:
     # --- checkpoints and snapshots ------------------------------------------------------------------------
 
     def begin_checkpoint(self) -> None:
-        """Start to bring the checkpoint up to date; `put_checkpoint`, then finish or abandon it."""
+        """Begin to update the checkpoint. Then call `put_checkpoint`, and finish or abandon the update."""
         self.checkpoint.begin()
 
     def put_checkpoint(self, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
-        """Some changed znodes as a capture hands them out, about 500 at a time. Raises DiskFullError."""
+        """Write changed znodes from a capture of the tree, about 500 at a time. Raises DiskFullError."""
         self.checkpoint.put(znodes)
 
     def finish_checkpoint(
         self, zxid: int, digest: int, sessions: dict[int, SessionRecord], counts: Counts | None = None
     ) -> None:
-        """The checkpoint is as of `zxid`, the end of a segment, once this returns. Raises DiskFullError and
-        GivenUpError."""
+        """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
         crc = self.log.crc_at(zxid)
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
         self.checkpoint.finish(Mark(zxid, digest, crc), sessions, counts, self.snapshots.haste)
         self._checkpoint_zxid = zxid
 
     def abandon_checkpoint(self) -> None:
-        """Give up the checkpoint under way; the one before it stays."""
+        """Discard the update in progress, and keep the previous checkpoint."""
         self.checkpoint.abandon()
 
     def take_snapshot(self) -> Snapshot | None:
-        """Copy the checkpoint; None where there is none. Raises DiskFullError."""
+        """Copy the checkpoint to a snapshot, or return None if there is no checkpoint. Raises DiskFullError."""
         if self._checkpoint_zxid == 0:
             return None
         return self.snapshots.take(self.checkpoint, self._checkpoint_zxid)
 
     def keep_base(self) -> None:
-        """Take a snapshot of the tree that the log begins with, if the checkpoint still is that tree.
+        """Take a snapshot if the checkpoint is still the installed tree at which the log starts.
 
-        It came from elsewhere, and once the checkpoint has moved on, nothing could be seen of what followed. Raises
+        Without that snapshot, the history after it would be unreadable once the checkpoint advances. Raises
         DiskFullError and GivenUpError.
         """
         if 0 < self._checkpoint_zxid == self.log.start.zxid:
             self.take_snapshot()
 
-    # --- a tree from elsewhere ----------------------------------------------------------------------------
+    # --- installing and sending whole trees ---------------------------------------------------------------
 
     def begin_incoming(self) -> Checkpoint:
-        """A checkpoint to be filled with a tree from a leader, a backup or an import; then `install` it.
+        """Return an empty checkpoint to fill with a tree from a leader, a backup or an import.
 
-        Its `finish` takes a mark that restarts the log.
+        Finish it with a mark that has `restarts_log` set, and then `install` it.
         """
         shutil.rmtree(self.directory.incoming, ignore_errors=True)
         with durable_files.translating(self.directory.incoming):
@@ -307,14 +305,14 @@ class Store:
         return incoming
 
     def expect(self, tree: Tree | None) -> None:
-        """Announce the tree that is about to come in, so that it need not be read back from disk. None withdraws it.
+        """Provide the incoming tree in memory, so that it need not be read back from disk. None withdraws it.
 
-        It must not change before it is installed.
+        The tree must not change before it is installed.
         """
         self._expected = tree
 
     def load_incoming(self, incoming: Checkpoint) -> tuple[Tree, Mark]:
-        """A finished incoming tree, to be installed. Raises DamageError if it is not what its mark says."""
+        """Return the tree and mark of a finished incoming checkpoint. Raises DamageError if they do not match."""
         mark, expected = incoming.mark(), self._expected
         if mark is not None and expected is not None and (expected.zxid, expected.digest) == (mark.zxid, mark.digest):
             self._expected = None
@@ -324,22 +322,23 @@ class Store:
         return loaded
 
     def install(self, incoming: Checkpoint, loaded: tuple[Tree, Mark] | None = None) -> Recovered:
-        """The finished incoming tree replaces everything that was here; history goes, too.
+        """Replace all data, including the history, by the finished incoming tree.
 
-        `loaded`: what `load_incoming` has found; else it is read back, and then again as by a start.
-
-        A crash leaves the old state or the new one. Raises DamageError if what arrived is not what its mark says.
+        `loaded` is the result of `load_incoming`. Without it, the tree is read back twice: to verify it, and to
+        recover. A crash leaves the old state or the new one. Raises DamageError if the tree does not match its mark.
         """
         arrived = incoming.load() if loaded is None else loaded
         assert arrived is not None, "the incoming checkpoint is not finished"
         assert arrived[1].restarts_log, "an incoming tree restarts the log"
-        del arrived  # a whole tree in memory, where recovery may be about to make another one
+        del arrived  # Free this tree, because recovery may be about to load another one.
         self.checkpoint.replace_by(incoming.path)
         return self.recover(loaded=loaded)
 
     def open_outgoing(self) -> Outgoing | None:
-        """A whole tree to be sent to a learner: that of the newest snapshot which the log continues. None where there
-        is none: take one first. The caller closes it. Raises DamageError if it is not sound."""
+        """Open the newest snapshot that the log continues, to send it to a learner. The caller closes it.
+
+        Returns None if there is no such snapshot; take one first. Raises DamageError if it is corrupt.
+        """
         snapshot = self.snapshots.newest()
         if snapshot is None or snapshot.zxid < self.log.start.zxid:
             return None
@@ -348,9 +347,9 @@ class Store:
     # --- history ------------------------------------------------------------------------------------------
 
     def purge(self, steps_max: int = 1 << 30) -> bool:
-        """Bring history within its bounds, in short steps; True if there is more to do after `steps_max`.
+        """Purge history down to its limits, in short steps. Return True if work remains after `steps_max` steps.
 
-        Raises DamageError instead of removing anything while the newest snapshot, the second way back, is unsound.
+        If the newest snapshot, the checkpoint's fallback, is corrupt, this removes nothing and raises DamageError.
         """
         is_checked = False
         for _ in range(steps_max):
@@ -375,7 +374,7 @@ class Store:
         return False
 
     def _drop_snapshot(self, zxid: int) -> None:
-        """An old snapshot that stays harms no data. So the purge goes on without it, and the next one tries again."""
+        """Remove a snapshot. A failure harms no data, so it is only logged, and the next purge retries."""
         try:
             self.snapshots.remove(zxid)
         except StorageError as error:
@@ -383,7 +382,7 @@ class Store:
             logger.error("the old snapshot of %#x is not removed. %s", zxid, error)
 
     def history(self) -> retention.Holdings:
-        """The snapshots and the log that are kept, with their sizes."""
+        """Return the snapshots and the log that are on disk, with their sizes."""
         return retention.Holdings(
             snapshots=[(snapshot.zxid, snapshots.size_bytes(snapshot)) for snapshot in self.snapshots.all()],
             log_start_zxid=self.log.start.zxid,
@@ -392,11 +391,11 @@ class Store:
         )
 
     def go_over(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:
-        """Note which version of zkstore's own formats may stand here from now on: an older release does not start then.
+        """Record the version of zkstore's formats that the directory may contain. Older releases then reject it.
 
-        `overflowed_zxid` is that of the newest txn by which a counter of sequential names has overflowed. Such a past
-        keeps the first version away until the server `is_ending`, with everything in its checkpoint: then it goes.
-        Raises StorageError.
+        `overflowed_zxid` is the newest txn that overflowed a sequence counter. While the history contains such an
+        overflow, the directory cannot return to the first version. That history is dropped when the server shuts down
+        (`is_ending`) with everything in its checkpoint. Raises StorageError.
         """
         known = directory_.reached(self.directory)
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
@@ -411,16 +410,16 @@ class Store:
             directory_.write_format(self.directory, self.log.store_id or b"", wanted)
 
     def sizes(self) -> Sizes:
-        """Measure the disk space of the directory and its parts."""
+        """Measure the disk usage of the directory and its parts."""
         log_file, tree = durable_files.bytes_below(self.directory.log), durable_files.bytes_below(self.directory.tree)
         total = sum(durable_files.bytes_below(root) for root in self.directory.roots)
         kept = durable_files.bytes_below(self.directory.snapshots)
         return Sizes(total, log_file, self.log.used_bytes(), tree, kept)
 
-    # --- inside -------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------
 
     def _settle_incoming(self) -> None:
-        """Finish what a crash interrupted: a tree that was just taking the old one's place, or one half arrived."""
+        """Clean up after a crash: complete an interrupted install, or delete a partly received tree."""
         self.checkpoint.finish_replacing(self.directory.incoming)
         shutil.rmtree(self.directory.incoming, ignore_errors=True)
 
@@ -430,17 +429,17 @@ def _release(locks: list[DirectoryLock]) -> None:
         lock.release()
 
 
-# --- how far history reaches --------------------------------------------------------------------------
+# --- the extent of the history ------------------------------------------------------------------------
 
 
 class HistoryExtent(NamedTuple):
-    """History on disk.
+    """The size and the age of the history on disk.
 
     Attributes:
-        used_bytes: of the log and the snapshots.
-        budget_bytes: how much that may be, beside what has to stay.
-        oldest_zxid: of the oldest tree that can be seen.
-        oldest_ms: when the first txn after it was proposed, by the wall clock; None where there is none.
+        used_bytes: the size of the log and the snapshots.
+        budget_bytes: the limit for `used_bytes`. Data that recovery needs is kept even beyond it.
+        oldest_zxid: the oldest zxid at which the tree can be read.
+        oldest_ms: the wall-clock time of the first txn after it, or None if there is none.
     """
 
     used_bytes: int
@@ -457,7 +456,7 @@ class HistoryGauge:
         self._oldest: tuple[int, int | None] = (-1, None)
 
     def look(self) -> HistoryExtent:
-        """How far history reaches, and what it takes."""
+        """Return the current size and age of the history."""
         history = self._store.history()
         start_zxid = history.log_start_zxid
         images = [zxid for zxid, _ in history.snapshots if zxid >= start_zxid]
@@ -475,16 +474,15 @@ class HistoryGauge:
             return None
 
 
-# --- the directory's own log --------------------------------------------------------------------------
+# --- opening the log ----------------------------------------------------------------------------------
 #
-# The log may lie elsewhere (dataLogDir), so an id ties it to its data directory.
+# The log may be stored elsewhere (dataLogDir), so an id ties it to its data directory.
 
 
 def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: int, history_bytes_max: int) -> Log:
-    """The directory's own log; made, and tied to the directory, where that is new.
+    """Open the log that belongs to the directory. For a new directory, create it and tie the two together.
 
-    If only part of the log is left, that is damage, which an ensemble may heal. If nothing is left, the log may lie
-    elsewhere.
+    A partly missing log is damage, which an ensemble can repair. A completely missing log may only be misplaced.
     """
     data = directory.log / "data.mdb"
     if store_id is not None and not _has_content(data):
@@ -510,7 +508,7 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
                 where=directory.log,
                 advice="Set the log directory (dataLogDir) that was used with it",
             )
-        with suppress(DiskFullError):  # only tools that inspect the directory need it
+        with suppress(DiskFullError):  # Only tools that inspect the directory need it.
             log.set_budget(history_bytes_max)
     except StorageError:
         log.close()
@@ -523,19 +521,19 @@ def _has_content(file: Path) -> bool:
         return file.exists() and file.stat().st_size > 0
 
 
-# --- history that the first release cannot read -------------------------------------------------------
+# --- history that release 0.1.0 cannot read -----------------------------------------------------------
 #
-# These are txns and snapshots from a time when a counter of sequential names was below zero. While any remain, the
-# directory says that it needs a newer release, even if no znode has such a counter today.
+# These are txns and snapshots from a time when a sequence counter was negative. While any remain, the directory
+# requires a newer release, even if no znode has such a counter now.
 
 
 def _has_overflowed_past(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> bool:
-    """Whether there is such a past; `overflowed_zxid` is the last txn by which a counter has overflowed, 0 for none."""
+    """Return whether such history exists. `overflowed_zxid` is the last txn that overflowed a counter, or 0."""
     return overflowed_zxid > log.start.zxid or any(map(_has_overflowed, snapshots.all()))
 
 
 def _drop_overflowed_past(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> None:
-    """Drop that past. No other thread may write, and the checkpoint must hold everything. Raises StorageError."""
+    """Drop such history. No other thread may write, and the checkpoint must be up to date. Raises StorageError."""
     if overflowed_zxid > log.start.zxid:
         while log.drop_before(overflowed_zxid, PURGE_SEGMENTS) == PURGE_SEGMENTS:
             pass

@@ -1,1 +1,1 @@
-"""LMDB's file format, read without LMDB: for checks before it opens a file, and beside a server that writes to it."""
+"""A reader for LMDB's file format that does not use LMDB, for files that may be corrupt or in use by a server."""

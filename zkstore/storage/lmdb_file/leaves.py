@@ -1,7 +1,7 @@
-"""Leaves of an LMDB file whose rows are all of one form, as many a big tree's are: read by one call, not row by row.
+"""A fast path for LMDB leaf pages whose keys and values all have the same lengths, which is common in large trees.
 
-That takes a third of the time of a loop over the nodes, and a start reads tens of thousands of leaves. What a page
-looks like stands in `page_file`.
+Such a leaf is decoded by a single `Struct.unpack_from` instead of a loop over its nodes. That matters because a start
+reads tens of thousands of leaves. `page_file` describes the page format.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ _HEADER_BYTES: Final = 16
 _NUMBER_BYTES: Final = 8
 
 Columns = tuple[Sequence[bytes], Sequence[bytes]]
-"""Some rows: their keys, and their values."""
+"""Rows as two parallel sequences: keys and values."""
 
 
 class _Alike(NamedTuple):
-    """How a leaf of uniform rows is laid out if its rows were put there in their order.
+    """The layout of a leaf whose rows have equal lengths and were inserted in key order.
 
     Attributes:
-        offsets: where its nodes begin.
-        nodes: all of them, last one first, each as its head (see `heads`), key and value.
-        heads: their heads.
+        offsets: the offsets of its nodes.
+        nodes: unpacks all nodes, last one first, each as header, key and value.
+        heads: the expected node headers, each as one integer.
     """
 
     offsets: tuple[int, ...]
@@ -46,10 +46,10 @@ def _alike(page_bytes: int, count: int, key_bytes: int, value_bytes: int) -> _Al
 def alike_leaves(
     content: bytes, at: int, page_bytes: int, numbers: Sequence[int], offsets: tuple[int, ...]
 ) -> tuple[int, Columns]:
-    """The rows of as many leaves as have the form of the first one, and how many leaves these are; maybe none.
+    """Decode consecutive leaves while they have the same uniform layout. Return their count, maybe 0, and their rows.
 
-    The leaves with these numbers lie in `content` from `at` on, one after the other; the first one's nodes begin at
-    `offsets`. Neighbours are mostly alike, and so only this much is done for each: to compare its head, to unpack it.
+    The leaves with the page `numbers` are stored back to back in `content`, starting at `at`. `offsets` are the node
+    offsets of the first one. Each leaf costs only one comparison of its header and one unpack.
     """
     low, high, flags, key_bytes = _NODE.unpack_from(content, at + offsets[0])
     node_bytes = _NODE_BYTES + key_bytes + low + 1 & ~1
@@ -79,5 +79,5 @@ def alike_leaves(
 
 @cache
 def offsets_of(count: int) -> Struct:
-    """Where a page's nodes begin, as so many numbers after its header."""
+    """Return the Struct for the `count` node offsets that follow a page's header."""
     return Struct(f"<{count}H")

@@ -1,21 +1,21 @@
-"""An LMDB file read page by page, without LMDB: for looking at what may be damaged, or is being written meanwhile.
+"""Reads an LMDB file page by page without LMDB, for files that may be corrupt or written concurrently.
 
-LMDB maps its file and trusts it, so a page that makes no sense can end the process. Here every page is read by an
-ordinary read and checked before it is believed; what does not fit is a DamageError that names the page. Nothing is
-written, locked or mapped. `tables` uses this to look rows up, and `structure` to check a whole file.
+LMDB maps its file and trusts it, so a corrupt page can kill the process. This module reads each page with pread and
+validates it, and raises a DamageError that names a bad page. It never writes, locks or maps the file. `tables` uses it
+to look up rows, and `structure` to check a whole file.
 
-The file's form is that of LMDB 0.9 on a little-endian machine (mdb.c: MDB_page, MDB_node, MDB_db, MDB_meta): pages of
-one size; pages 0 and 1 are *metas*, written in turn, of which the newer one counts; each names the roots of two
-B+trees, that of the freed pages and that of the named tables.
+The format is that of LMDB 0.9 on a little-endian machine (mdb.c: MDB_page, MDB_node, MDB_db, MDB_meta). All pages have
+the same size. Pages 0 and 1 are *meta pages*; they are written alternately, and the newer one is in effect. Each holds
+the roots of two B+trees: the free list, and the list of named tables. Sizes are in bytes:
 
-    page      number 8, unused 2, flags 2, lower 2, upper 2, then `(lower - 16) / 2` offsets of nodes, 2 bytes each
-    overflow  number 8, unused 2, flags 2, count of pages 4, then the value
-    node      16 low and 16 high bits of the value's length, flags 2, key's length 2, key, value; where the value is
-              large, the number of its first overflow page instead
-              in a branch: 48 bits of the child's page number, key's length 2, key
-    root      size of values 4, flags 2, depth 2, branch, leaf and overflow pages and entries 8 each, page 8
-    meta      after a page's 16 bytes: magic 4, version 4, address 8, map's bytes 8, two roots, last page 8, txnid 8;
-              the size of values of the first root is that of a page
+    page      number 8, unused 2, flags 2, lower 2, upper 2, then `(lower - 16) / 2` node offsets, 2 each
+    overflow  number 8, unused 2, flags 2, page count 4, then the value
+    node      low and high half of the value's length 2 each, flags 2, key length 2, key, value;
+              a large value is replaced by the number of its first overflow page
+              in a branch: the child's page number 6, key length 2, key
+    root      value size 4, flags 2, depth 2, counts of branch, leaf and overflow pages and entries 8 each, page 8
+    meta      page header 16, magic 4, version 4, address 8, map size 8, two roots, last page 8, txnid 8;
+              the value size of the first root holds the page size
 """
 
 from __future__ import annotations
@@ -55,22 +55,24 @@ _META: Final = Struct("<IIQQ48s48sQQ")
 _NUMBER: Final = Struct("<Q")
 _HEADER_BYTES: Final = _PAGE.size
 _NODE_BYTES: Final = _NODE.size
-_HEAD_BYTES: Final = _HEADER_BYTES + _META.size  # of a meta page
+_HEAD_BYTES: Final = _HEADER_BYTES + _META.size  # the used part of a meta page
 ROOT_BYTES: Final = _ROOT.size
 
 _MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1
 _BRANCH, _LEAF, _OVERFLOW, _METADATA = 1, 2, 4, 8
-_KINDS: Final = 0x7F  # of a page's flags: the others are for pages in memory
-_BIG: Final = 1  # the value lies in overflow pages
+_KINDS: Final = 0x7F  # masks the page flags; the other bits apply only to pages in memory
+_BIG: Final = 1  # the value is stored in overflow pages
 _PAGE_SIZES: Final = tuple(1 << bits for bits in range(9, 17))
 
 Rows = list[tuple[bytes, bytes]]
 
 
 class Root(NamedTuple):
-    """A table's tree: where it begins and how much there should be of it. zkstore's tables have no flags, and a value
-    size of 0, which means any size."""
+    """The root page and the statistics of a table's B+tree (MDB_db).
+
+    zkstore's tables have no flags, and a value size of 0, which means any size.
+    """
 
     value_bytes: int
     flags: int
@@ -83,7 +85,7 @@ class Root(NamedTuple):
 
 
 class Meta(NamedTuple):
-    """One meta page: the whole file as of one transaction. `number` is its page, 0 or 1."""
+    """A meta page, which describes the file as of one transaction. `number` is its page number, 0 or 1."""
 
     txnid: int
     last_page: int
@@ -93,7 +95,7 @@ class Meta(NamedTuple):
 
 
 class TreePage(NamedTuple):
-    """A branch or a leaf, all of whose nodes begin within it, at `offsets`, in the order of their keys."""
+    """A validated branch or leaf page. `offsets` are the positions of its nodes, in key order."""
 
     number: int
     is_leaf: bool
@@ -102,18 +104,18 @@ class TreePage(NamedTuple):
 
 
 class PageFile:
-    """A `data.mdb`, open for reading.
+    """A `data.mdb` file, open for reading.
 
     Attributes:
-        page_bytes: the size of a page; 0 of an empty file.
-        troubles: what is wrong with a meta page that could be done without.
-        taken_back: how the newest batch is passed over, as it may not be on disk whole; None where all is.
+        page_bytes: the page size, or 0 if the file is empty.
+        problems: describes a damaged meta page, if the other one was usable.
+        active_undo: the undo record that hides the newest batch, which may be incomplete on disk; or None.
 
-    Raises DamageError where no meta page can be read, FormatTooNewError and StorageError.
+    Raises DamageError if neither meta page can be read, FormatTooNewError and StorageError.
     """
 
     def __init__(self, path: Path) -> None:
-        self._seen_bytes = 0  # the file's length when it was last asked for
+        self._seen_bytes = 0  # the cached length of the file
         self.path = path
         self.troubles: list[str] = []
         self.taken_back: WayBack | None = None
@@ -147,13 +149,13 @@ class PageFile:
         """The file's length."""
         return os.fstat(self._descriptor).st_size
 
-    # --- the state that counts --------------------------------------------------------------------
+    # --- meta pages -------------------------------------------------------------------------------
 
     def metas(self) -> list[Meta | DamageError]:
-        """Both meta pages as of one moment, or what is wrong with them."""
-        back = way_back.noted(self.path.parent)  # First: once it is gone, all is on disk.
+        """Return a consistent reading of both meta pages, with a DamageError in place of an invalid one."""
+        back = way_back.noted(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
-            pass  # one was being written
+            pass  # A meta page was being written.
         is_needed = back is not None and heads[1 - back.page] == back.beside and heads[back.page] != back.head
         self.taken_back = back if is_needed else None
         if self.taken_back is not None:
@@ -161,12 +163,12 @@ class PageFile:
         return [self._meta(number, head) for number, head in enumerate(heads)]
 
     def way_back(self) -> WayBack:
-        """The way back from the next batch."""
+        """Return the undo record for the next batch."""
         newest, heads = self.newest().number, self._heads()
         return WayBack(1 - newest, heads[1 - newest], heads[newest])
 
     def newest(self) -> Meta:
-        """The file as of its newest transaction. Raises DamageError."""
+        """Return the newest valid meta page. Raises DamageError."""
         if not self.page_bytes:
             raise self.damage("the file is empty")
         metas = self.metas()
@@ -177,19 +179,19 @@ class PageFile:
         return max(sound)
 
     def refuse_moved(self, txnid: int) -> None:
-        """Raise MovedOnError where pages of a transaction may have been written anew."""
+        """Raise MovedOnError if a writer may have reused the pages of transaction `txnid`."""
         newest = self.newest().txnid
         if newest > txnid + 1:
             raise MovedOnError(f"transaction {txnid} was overwritten while it was read", where=self.path)
 
-    # --- pages, and what is in them: all of it may raise DamageError ---------------------------------
+    # --- pages and their content; every method may raise DamageError --------------------------------
 
     def page(self, number: int) -> TreePage:
-        """One branch or leaf."""
+        """Read and validate a branch or leaf page."""
         return self.decoded(number, self.read(number, self.page_bytes))
 
     def decoded(self, number: int, content: bytes) -> TreePage:
-        """Like `page`, for bytes that were read already."""
+        """Like `page`, for bytes that have already been read."""
         own_number, _, flags, lower, upper = _PAGE.unpack_from(content)
         kind = flags & _KINDS
         if own_number != number or kind not in (_BRANCH, _LEAF):
@@ -203,7 +205,7 @@ class PageFile:
         return TreePage(number, kind == _LEAF, offsets, content)
 
     def branches(self, page: TreePage) -> tuple[list[bytes], list[int]]:
-        """A branch's keys and children; the first key means "from the beginning"."""
+        """Return the keys and child pages of a branch. The first key stands for minus infinity."""
         keys, children = [], []
         for offset in page.offsets:
             low, high, top, key_bytes = _NODE.unpack_from(page.content, offset)
@@ -216,18 +218,18 @@ class PageFile:
         return keys, children
 
     def place(self, page: TreePage, key: bytes) -> int:
-        """How many of a page's keys are not after `key`."""
+        """Return how many of the page's keys are less than or equal to `key`."""
         return bisect_right(page.offsets, key, key=lambda offset: _key_at(page.content, offset))
 
     def value(self, page: TreePage, key: bytes) -> bytes | None:
-        """The value of a key, if it stands in this leaf."""
+        """Return the value of `key`, or None if this leaf does not have it."""
         at = self.place(page, key)
         if not at or _key_at(page.content, page.offsets[at - 1]) != key:
             return None
         return self.columns(page, at - 1, at)[1][0]
 
     def rows(self, page: TreePage, first: int = 0, *, flags_known: int = 0) -> Rows:
-        """A leaf's rows from the `first` on, no more than make a slice."""
+        """Return a leaf's rows from index `first` on. Large values are limited to about `SLICE_BYTES`."""
         return list(zip(*self.columns(page, first, flags_known=flags_known), strict=True))
 
     def columns(
@@ -240,9 +242,9 @@ class PageFile:
         large: Callable[[int, int], tuple[bytes, int]] | None = None,
         large_bytes_max: int = SLICE_BYTES,
     ) -> Columns:
-        """A leaf's keys and their values from the `first` on, fewer where large values come to `large_bytes_max`.
+        """Return a leaf's keys and values from index `first` on, until overflow values exceed `large_bytes_max`.
 
-        `large` reads values that have pages of their own, given the first page's number and the value's length.
+        `large` reads an overflow value, given the number of its first page and its length.
         """
         content, offsets = page.content, page.offsets
         if not first and stop is None:
@@ -268,7 +270,7 @@ class PageFile:
         return keys, values
 
     def large(self, first: int, length: int) -> tuple[bytes, int]:
-        """The value that begins in page `first`, and how many pages it has for itself."""
+        """Return the overflow value that starts at page `first`, and the number of pages that it occupies."""
         content = self.read(first, _HEADER_BYTES + length)
         number, _, flags, count = _OVERFLOW_PAGE.unpack_from(content)
         if number != first or flags & _KINDS != _OVERFLOW:
@@ -278,7 +280,7 @@ class PageFile:
         return content[_HEADER_BYTES:], count
 
     def read(self, number: int, length: int) -> bytes:
-        """So many bytes from the beginning of a page."""
+        """Read `length` bytes from the start of a page."""
         at = number * self.page_bytes
         # Checked first, because a damaged length could exhaust the memory.
         if at + length > self._seen_bytes:
@@ -289,14 +291,14 @@ class PageFile:
         return content
 
     def damage(self, message: str) -> DamageError:
-        """An error that names the file."""
+        """Return an error that names the file."""
         return DamageError(message, where=self.path)
 
     def page_damage(self, number: int, message: str) -> DamageError:
-        """An error that names the file and the page."""
+        """Return an error that names the file and the page."""
         return self.damage(f"page {number} of the file is damaged: {message}")
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _read(self, number: int, at: int, length: int) -> bytes:
         try:
@@ -306,7 +308,7 @@ class PageFile:
             raise unreadable(error, self.page_damage(number, f"it cannot be read ({error.strerror})")) from error
 
     def _find_page_bytes(self) -> int:
-        """The first meta page names it; where that one is spoilt, the second is looked for."""
+        """Return the page size from the first meta page. If that is corrupt, search for the second one."""
         for at in (0, *_PAGE_SIZES):
             number = min(at, 1)
             meta = _decode_meta(number, self._read(number, at, _HEAD_BYTES))
@@ -327,12 +329,12 @@ class PageFile:
 
 
 def decode_root(value: bytes) -> Root:
-    """A table's root as it stands in a meta page or in the table of tables."""
+    """Decode a table's root, as stored in a meta page or in the list of tables."""
     return Root._make(_ROOT.unpack(value))
 
 
 def _decode_meta(number: int, head: bytes) -> Meta | str:
-    """A meta page by its first bytes, or what is wrong with it."""
+    """Decode the start of a meta page, or return a description of what is wrong with it."""
     if len(head) < _HEAD_BYTES:
         return "the file ends within it"
     page, _, flags, _, _ = _PAGE.unpack_from(head)

@@ -1,12 +1,12 @@
-"""A whole LMDB file checked without LMDB, which trusts every page that it reads.
+"""Checks the structure of a whole LMDB file, before LMDB itself gets to trust it.
 
-A number in a spoilt page can send LMDB outside of its map, or into an assertion, and either ends the server without a
-word; a spoilt list of free pages makes it write over what is still needed. So before a file is opened, every page
-that its newest state refers to is looked at: that it is the page it should be, that what it says lies within it, and
-that no page is used twice or free and used. Content is not judged here; checksums and digests do that.
+A corrupt page can send LMDB outside its map or into an assertion, and either kills the server without a message. A
+corrupt free list makes it overwrite live data. So every page that the newest transaction refers to is checked first: it
+must have the right number and type, its nodes must be within the page, and no page may be referenced twice or be both
+free and in use. The content is left to checksums and digests.
 
-A starting server needs all rows, and gets them during the check (`Structure.columns`), without LMDB. Reading a million
-znodes takes little longer than checking them.
+A starting server needs all rows anyway, so it collects them during the check (`StructureCheck.columns`). That takes
+little longer than the check alone.
 """
 
 from __future__ import annotations
@@ -33,36 +33,36 @@ from zkstore.storage.lmdb_file.page_file import (
 )
 
 _NUMBER: Final = Struct("<Q")
-_WHOLE_NUMBERS, _OF_ONE_FILE = 0x08, 0x4000  # of a table's keys; of an environment without a directory of its own
+_WHOLE_NUMBERS, _OF_ONE_FILE = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
 _STRAY_PAGES_MAX: Final = 1024
 _METAS: Final = 2
 _FREE_LIST: Final = "the list of free pages"
 _TABLE_LIST: Final = "the list of databases"
-_RUN_PAGES: Final = 64  # neighbours that are read at once
+_RUN_PAGES: Final = 64  # the most pages that are read at once
 _SLICE_ROWS: Final = 256
 
 
 def check(file: Path) -> None:
-    """Raise DamageError, which names the page, if this file could crash or mislead LMDB. An empty file passes."""
+    """Raise a DamageError that names the page if this file could crash or mislead LMDB. An empty file passes."""
     with opened(file) as structure:
         structure.finish()
 
 
 @contextmanager
 def opened(file: Path) -> Iterator[Structure]:
-    """The structure of a file, of which as much is checked as is asked for.
+    """Open a file and yield its `StructureCheck`. Tables are checked only as the caller asks for them.
 
-    Raises DamageError, FormatTooNewError, and StorageError where it cannot be read.
+    Raises DamageError, FormatTooNewError, and StorageError if the file cannot be read.
     """
     with PageFile(file) as pages:
         yield Structure(pages)
 
 
 class Structure:
-    """One check of one file; made by `opened`. All of it may raise DamageError.
+    """One check of one file, created by `opened`. Every method may raise DamageError.
 
     Attributes:
-        tables: by their names, those that `columns` or `finish` have not looked at yet.
+        tables: the roots of the tables that have not been checked yet, by name.
     """
 
     def __init__(self, file: PageFile) -> None:
@@ -71,8 +71,8 @@ class Structure:
         self._page_bytes = file.page_bytes
         self._pages = 0
         self._used = bytearray()
-        self._beyond: set[int] = set()  # pages in use that the file ends before
-        self._counts = [0, 0, 0, 0]  # branch, leaf and overflow pages, and entries, of the table under way
+        self._beyond: set[int] = set()  # referenced pages beyond the end of the file
+        self._counts = [0, 0, 0, 0]  # branch, leaf and overflow pages, and entries, of the current table
         self._free_lists: list[int] = []
         self._keeps_large = True
         self.tables: dict[bytes, Root] = {}
@@ -80,14 +80,14 @@ class Structure:
             self._begin()
 
     def columns(self, name: bytes) -> Iterator[Columns]:
-        """All rows of a table, in the order of their keys as far as it is sound, some at a time.
+        """Check a table and yield its rows in slices, in key order if the table is intact.
 
-        What was given out before an error is worth nothing.
+        After an error, the caller must discard the rows that it has received.
         """
         yield from self._columns(f"database {name.decode('ascii', 'replace')!r}", self.tables.pop(name))
 
     def finish(self) -> None:
-        """Look at everything that is left."""
+        """Check the remaining tables and the free list."""
         self._keeps_large = False
         for name in list(self.tables):
             for _ in self.columns(name):
@@ -95,13 +95,13 @@ class Structure:
         for page in self._free_lists:
             self._use(page, _FREE_LIST, is_free=True)
         self._free_lists = []
-        # Each page is used or free. Only a count far too high is an error: LMDB would map that much memory.
+        # Each page should be in use or free. Only a far too high count is an error: LMDB would map that much memory.
         known = self._used.count(1) + len(self._beyond)
         if self._pages > 2 * known + _STRAY_PAGES_MAX:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
 
     def _begin(self) -> None:
-        """Read the meta pages, the list of free pages and that of the tables."""
+        """Read the meta pages, the free list and the list of tables."""
         meta = self._newest()
         self._pages = meta.last_page + 1
         self._used = bytearray(min(self._pages, self._size // self._page_bytes + _METAS))
@@ -113,7 +113,7 @@ class Structure:
             self.tables |= {name: self._table(name, value) for name, value in zip(names, values, strict=True)}
 
     def _newest(self) -> Meta:
-        """The newer of the two meta pages, both of which have to be sound."""
+        """Return the newer meta page. Both must be valid."""
         metas: list[Meta] = []
         for meta in self._file.metas():
             if isinstance(meta, DamageError):
@@ -135,7 +135,7 @@ class Structure:
     # --- a table's pages, level by level ------------------------------------------------------------
 
     def _columns(self, what: str, root: Root, flags_known: int = 0) -> Iterator[Columns]:
-        """Look at all pages of a table. Gives out its rows, some at a time."""
+        """Check all pages of a table, and yield its rows in slices."""
         self._counts = [0, 0, 0, 0]
         if root.page == NO_PAGE:
             level: list[int] = []
@@ -166,7 +166,7 @@ class Structure:
             )
 
     def _below(self, branches: Sequence[int], what: str) -> Iterator[int]:
-        """The numbers of the pages one level down."""
+        """Yield the page numbers of the next level down."""
         for numbers, content in self._contents(branches, what):
             for at, number in enumerate(numbers):
                 page = self._page(number, content, at, is_leaf=False)
@@ -174,7 +174,7 @@ class Structure:
                 yield from self._file.branches(page)[1]
 
     def _next_columns(self, numbers: Sequence[int], content: bytes, done: int, flags_known: int) -> tuple[int, Columns]:
-        """The rows of the next leaf, and those after it that have its form; and how many leaves they are."""
+        """Decode the next leaf, and any after it with the same uniform layout. Return their count and their rows."""
         leaf = self._page(numbers[done], content, done, is_leaf=True)
         count, columns = alike_leaves(content, done * self._page_bytes, self._page_bytes, numbers[done:], leaf.offsets)
         if not count:
@@ -193,15 +193,16 @@ class Structure:
         return page
 
     def _large(self, first: int, length: int) -> tuple[bytes, int]:
-        """One large value, and a look at the pages that it has for itself."""
+        """Read an overflow value, and mark its pages as in use."""
         value, pages = self._file.large(first, length)
         self._use_run(first, pages, "a large value")
         self._counts[2] += pages
-        # One run of leaves can refer to most of a log, and the process would keep that memory after its start.
+        # Drop values that nobody needs. One run of leaves can refer to most of a log, and the process would keep that
+        # memory after startup.
         return value if self._keeps_large else b"", pages
 
     def _free_pages(self, value: bytes) -> list[int]:
-        """The numbers in one list of free pages."""
+        """Return the page numbers in one entry of the free list."""
         count = _NUMBER.unpack_from(value)[0] if len(value) >= _NUMBER.size else 0
         if not 0 < (count + 1) * _NUMBER.size <= len(value):
             raise self._file.damage(f"a list of {count} free pages has {len(value)} bytes")
@@ -219,16 +220,16 @@ class Structure:
             size = f" and a value size of {root.value_bytes}" if root.value_bytes else ""
             raise self._file.damage(f"{what} has flags {root.flags:#x}{size}")
 
-    # --- which pages are in use, and reading them -----------------------------------------------------
+    # --- reading pages, and tracking which are in use -------------------------------------------------
 
     def _contents(self, numbers: Sequence[int], what: str) -> Iterator[tuple[Sequence[int], bytes]]:
-        """Some pages at a time: their numbers, and the content of all of them."""
+        """Yield groups of pages, each as their numbers and their concatenated content."""
         for at in range(0, len(numbers), _RUN_PAGES):
             some = numbers[at : at + _RUN_PAGES]
             yield some, b"".join([self._run(first, count, what) for first, count in _runs(some)])
 
     def _run(self, first: int, count: int, what: str) -> bytes:
-        """Some neighbouring pages, from now on in use. What cannot be read so is read page by page, to know which."""
+        """Read consecutive pages and mark them as in use. On failure, read them one by one to find the bad page."""
         self._use_run(first, count, what)
         if count > 1 and not failpoints.are_armed():
             with suppress(StorageError):
@@ -236,7 +237,7 @@ class Structure:
         return b"".join([self._file.read(page, self._page_bytes) for page in range(first, first + count)])
 
     def _use_run(self, first: int, count: int, what: str) -> None:
-        """Neighbours are looked at together; where anything is wrong, one by one, to know which it is."""
+        """Mark consecutive pages as in use. If anything is wrong, mark them one by one to find the bad page."""
         end = first + count
         is_in_file = first >= _METAS and end * self._page_bytes <= self._size
         if count > 1 and is_in_file and self._used.count(0, first, end) == count:
@@ -246,7 +247,8 @@ class Structure:
                 self._use(page, what)
 
     def _use(self, page: int, what: str, *, is_free: bool = False) -> None:
-        """A page that a batch has taken and freed again need not have been written: the file may end before it."""
+        """Mark a page as seen. A free page may be beyond the end of the file, because it may never have been written.
+        """
         if not _METAS <= page < self._pages:
             raise self._file.damage(f"{what} refers to page {page}; there are {self._pages}")
         if not is_free and (page + 1) * self._page_bytes > self._size:
@@ -263,7 +265,7 @@ class Structure:
 
 
 def _runs(pages: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """The first page and the length of each stretch of neighbours."""
+    """Yield the first page and the length of each run of consecutive pages."""
     first, count = pages[0], 0
     for page in pages:
         if page != first + count:

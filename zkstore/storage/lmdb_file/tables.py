@@ -1,8 +1,8 @@
-"""The named tables of an LMDB file, read by pages: keys looked up, and rows in order, as of one transaction.
+"""Lookups and range scans in the named tables of an LMDB file, as of one transaction, without LMDB.
 
-A running writer never writes to a page of its newest two transactions (mdb_page_alloc, mdb_find_oldest). So what was
-read of one transaction is what was written as long as the newest is at most one further; this is checked after each
-slice, and MovedOnError means that the slice must be read again.
+A writer never overwrites a page of its two newest transactions (mdb_page_alloc, mdb_find_oldest). So a read is valid as
+long as the writer is at most one transaction ahead. This is checked after each slice, and MovedOnError means that the
+slice must be read again.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _BRANCHES_KEPT: Final = 256
 
 
 def tables(file: PageFile, meta: Meta) -> dict[bytes, Table]:
-    """The named tables as of a transaction. Raises DamageError and MovedOnError."""
+    """Return the named tables as of a transaction. Raises DamageError and MovedOnError."""
     main = Table(file, meta, meta.main, flags_known=NAMED)
     return {
         name: Table(file, meta, decode_root(value))
@@ -46,7 +46,7 @@ def tables(file: PageFile, meta: Meta) -> dict[bytes, Table]:
 
 
 class Table:
-    """One named table as of one transaction; made by `tables`. Reads see that transaction or raise MovedOnError."""
+    """One named table, created by `tables`. A read either sees the table's transaction or raises MovedOnError."""
 
     def __init__(self, file: PageFile, meta: Meta, root: Root, *, flags_known: int = 0) -> None:
         self._file = file
@@ -54,14 +54,14 @@ class Table:
         self.root = root
         self._flags_known = flags_known
         self._branches: dict[int, tuple[list[bytes], list[int]]] = {}
-        self._last_leaf = TreePage(NO_PAGE, True, (), b"")  # the next key is often in it, too
+        self._last_leaf = TreePage(NO_PAGE, True, (), b"")  # cached, because the next key is often on the same leaf
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key. Raises DamageError and MovedOnError."""
+        """Return the value of a key, or None. Raises DamageError and MovedOnError."""
         return next(self.get_many((key,)))
 
     def get_many(self, keys: Iterable[bytes]) -> Iterator[bytes | None]:
-        """The values of some keys, quickest where the keys are in order. Raises DamageError and MovedOnError."""
+        """Yield the value of each key, or None. Sorted keys are fastest. Raises DamageError and MovedOnError."""
         iterator = iter(keys)
         while batch := list(islice(iterator, _BATCH)):
             try:
@@ -73,7 +73,7 @@ class Table:
             yield from values
 
     def floor(self, key: bytes) -> tuple[bytes, bytes] | None:
-        """The last row whose key is not after `key`. Raises DamageError and MovedOnError."""
+        """Return the last row whose key is less than or equal to `key`. Raises DamageError and MovedOnError."""
         if self.root.page == NO_PAGE:
             return None
         try:
@@ -92,13 +92,14 @@ class Table:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        """The rows from `start` on and before `stop`, in the order of their keys, some leaves at a time.
+        """Yield the rows with `start` <= key < `stop` in key order, a few leaves at a time.
 
-        What is damaged goes to `damage` and is passed over; without such a list it is raised. Raises MovedOnError.
+        If `damage` is given, damaged pages are reported there and skipped; otherwise this raises DamageError. Raises
+        MovedOnError.
         """
         walk = _Walk(self._file, self.root, start, damage, self._flags_known)
         last = b""
-        count = 1  # many callers want only the first rows
+        count = 1  # Start small, because many callers want only the first rows.
         is_done = False
         while not is_done:
             try:
@@ -147,7 +148,7 @@ class Table:
         if not 1 < depth <= DEPTH_MAX:
             raise file.page_damage(number, "it stands at a level where it cannot be")
         keys, children = file.branches(page)
-        # The first leaf that is asked has it, unless all of its keys come after; then the one before has it.
+        # The row is in this child, unless all of its keys are greater. Then it is in the previous child.
         first = bisect_right(keys, key, 1) - 1
         for at in range(first, max(first - 2, -1), -1):
             row = self._floor(children[at], key, depth - 1)
@@ -164,7 +165,7 @@ class Table:
 
 
 class _Walk:
-    """From leaf to leaf, depth first. Each page is entered once, so that wrong pointers cannot lead in circles."""
+    """A depth-first walk over the leaves. It enters each page only once, so corrupt pointers cannot cause a cycle."""
 
     def __init__(
         self, file: PageFile, root: Root, start: bytes, damage: list[DamageError] | None, flags_known: int
@@ -175,15 +176,15 @@ class _Walk:
         self._flags_known = flags_known
         self._depth = root.depth
         self._seen: set[int] = set()
-        self._stack: list[Iterator[int]] = []  # a level's children that are yet to be entered
-        self._left: tuple[TreePage, int] | None = None  # of a leaf whose values are large
+        self._stack: list[Iterator[int]] = []  # for each level, the children that are yet to be visited
+        self._left: tuple[TreePage, int] | None = None  # where to resume in a leaf with large values
         if root.page != NO_PAGE:
             if root.depth > DEPTH_MAX:
                 raise file.damage(f"a table is {root.depth} levels deep")
             self._stack.append(iter((root.page,)))
 
     def next_slice(self, leaves: int, stop: bytes | None) -> tuple[Rows, bool]:
-        """The rows of some leaves, of fewer where values are large; and whether no more follow before `stop`."""
+        """Return the rows of up to `leaves` leaves, fewer if values are large, and whether the scan is complete."""
         rows: Rows = []
         for _ in range(leaves):
             leaf = self._next_leaf()
@@ -197,7 +198,7 @@ class _Walk:
         return rows, False
 
     def _next_leaf(self) -> Rows | None:
-        """The next leaf's rows; None after the last. Raises DamageError."""
+        """Return the next leaf's rows, or None after the last leaf. Raises DamageError."""
         while self._stack:
             try:
                 if self._left is not None:
@@ -218,7 +219,7 @@ class _Walk:
         return None
 
     def _enter(self, number: int) -> Rows | None:
-        """A leaf's rows, or None for a branch, whose children come next."""
+        """Return a leaf's rows. For a branch, push its children and return None."""
         file = self._file
         page = file.page(number)
         if number in self._seen:
@@ -234,7 +235,7 @@ class _Walk:
         return None
 
     def _some(self, page: TreePage, first: int) -> Rows:
-        """A leaf's rows, or where they are large, some of them; the others next."""
+        """Return a leaf's rows from `first` on. If large values cut that short, remember where to resume."""
         rows = self._file.rows(page, first, flags_known=self._flags_known)
         keys = [key for key, _ in rows]
         if any(map(ge, keys, keys[1:])):
