@@ -123,7 +123,7 @@ def test_what_strikes_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
         for _ in range(5):
             failpoints.hit("file.sync")
-    assert [record.message for record in caplog.records] == ["failpoint file.sync: delay(0) (reached for the 2. time)"]
+    assert [record.message for record in caplog.records] == ["failpoint file.sync: delay(0) (hit 2)"]
 
 
 def test_what_is_armed_is_said_in_one_warning(caplog: pytest.LogCaptureFixture) -> None:

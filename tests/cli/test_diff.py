@@ -157,7 +157,7 @@ def test_what_cannot_be_compared_is_told_in_a_line(made: Made, tmp_path: Path, c
         ([str(made.root), str(tmp_path / "nothing")], "nothing"),
         ([str(made.root), str(made.root), "--path", "/nowhere"], "there is no /nowhere in "),
         ([f"{made.root}@0x900000001", str(made.root)], "there is no 0x900000001 yet"),
-        ([f"{made.root}@2001-01-01", str(made.root)], "lies before history"),
+        ([f"{made.root}@2001-01-01", str(made.root)], "is before the start of the history"),
     ):
         assert diff.main(arguments) == 2
         errors = capsys.readouterr().err

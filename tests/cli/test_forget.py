@@ -71,7 +71,7 @@ def test_who_stops_it_half_way_in_a_directory_is_told_to_give_it_once_more(
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patches:
-        patches.setattr(forgetting, "_renew_snapshots", interrupted)
+        patches.setattr(forgetting, "_rewrite_snapshots", interrupted)
         assert main(["forget", "/app/db", "--data-dir", str(directory)]) == 1
     assert "stopped; run the command once more" in capsys.readouterr().err
     assert holding(directory, SECRET) != []

@@ -45,8 +45,8 @@ BAD_FILES = {
     "endless version": ('{"format": "zkstore tree", "version": Infinity}', "the first line does not say"),
     "huge epoch": (f'{HEAD[:-2]}, "epochs": [{1 << 70}, 1]}}', "an epoch is 1180.* from 0 to 2,147,483,647"),
     "long format": (f'{{"format": "{LONG}"}}', "the format is 'xxx"),
-    "long path": (f'{HEAD}{{"path": "{LONG}"}}', "is no path of a znode: it does not begin with a slash"),
-    "long path twice": (HEAD + f'{{"path": "/{LONG}"}}\n' * 2, "stands in two lines"),
+    "long path": (f'{HEAD}{{"path": "{LONG}"}}', "is not a valid znode path: it does not begin with a slash"),
+    "long path twice": (HEAD + f'{{"path": "/{LONG}"}}\n' * 2, "appears in two lines"),
     "long orphan": (f'{HEAD}{{"path": "/{LONG}/a"}}', "and no line for itself"),
     "long ephemeral": (f'{HEAD}{{"path": "/{LONG}", "owner": "0x5"}}', "which has no line"),
     "long key": (f'{HEAD}{{"{LONG}": 1}}', "a znode has no 'xxx"),
@@ -70,7 +70,7 @@ def test_an_import_refuses_a_bad_file_in_one_short_line(tmp_path: Path, capsys: 
 
 def test_a_text_that_leaves_its_encoding_is_refused(tmp_path: Path, capsys: Capture) -> None:
     content = (HEAD + "\n" * 20_000).encode("utf-16") + b"\x00\xd8a\x00"
-    assert "the text changes its encoding" in refusal(tmp_path, capsys, content)
+    assert "the text mixes encodings" in refusal(tmp_path, capsys, content)
 
 
 @pytest.mark.thorough
@@ -170,4 +170,4 @@ def test_the_shell_gives_a_deep_tree_as_json(deep: Server, capsys: Capture) -> N
 
 def test_a_cursor_that_is_no_zxid_is_refused(deep: Server, capsys: Capture) -> None:
     assert inspect.main([str(deep.data_dir), "log", "--after", "10000002a"]) == 1
-    assert "'10000002a' is no zxid" in capsys.readouterr().err
+    assert "'10000002a' is not a zxid" in capsys.readouterr().err

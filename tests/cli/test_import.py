@@ -52,7 +52,7 @@ def test_the_summary_says_what_came_from_where_and_what_was_left_out(
     assert shown.out.splitlines() == [
         f"imported into {tmp_path}/new: 6 znodes, 1 session, as of zxid 0x4",
         "from snapshot.0, log.1, 4 txns replayed",
-        f"note: snapshot.2 is left out: {root}/version-2/snapshot.2: the file is cut: it ends at byte 2",
+        f"note: snapshot.2 is left out: {root}/version-2/snapshot.2: the file is truncated: it ends at byte 2",
         "left out: ephemerals of sessions that are gone: /orphan",
         "left out: myid; put it there yourself if the new server is to have this number",
         f"start it with: zkstore serve --data-dir {tmp_path}/new",
@@ -158,7 +158,7 @@ def test_logs_that_somebody_has_packed_are_read_and_strange_names_are_told(
     assert "left out: log.5.zst: ZooKeeper writes no files with such names" in shown
     (root / "version-2" / "log.3.gz").write_bytes(files["log.3.gz"][:-9])
     assert import_.main([str(root), str(tmp_path / "newer")]) == 1
-    assert "log.3.gz: what gzip packed cannot be unpacked" in capsys.readouterr().err
+    assert "log.3.gz: the gzip data cannot be decompressed" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_logs_that_somebody_has_packed_are_read_and_strange_names_are_told(
     [
         ({"log.1": b"ZKSN" + bytes(60)}, "log.1: this does not begin as a transaction log does"),
         ({"snapshot.0": b"ZKLG" + bytes(60)}, "snapshot.0: this does not begin as a snapshot does"),
-        ({"snapshot.0": b""}, "snapshot.0: the file is cut"),
+        ({"snapshot.0": b""}, "snapshot.0: the file is truncated"),
         ({"log.1": written.log([*bodies()[:2], *bodies()[3:]])}, "log.1: the txns 0x3 to 0x3 are missing before this"),
         ({"acceptedEpoch": b"?"}, "acceptedEpoch: this should hold the number of an epoch"),
     ],
@@ -275,7 +275,7 @@ def test_a_dash_is_standard_input(tmp_path: Path) -> None:
     lines = b'{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n{"path": "/\xc3\xbc"}\n{"path": "/\xc3\xbc"}\n'
     run = subprocess.run(command, input=lines, capture_output=True, env=ENVIRONMENT, check=False)
     assert run.returncode == 1
-    assert "/dev/stdin: line 3 is neither a session nor a znode ('/ü' stands in two lines)" in run.stderr.decode()
+    assert "/dev/stdin: line 3 is neither a session nor a znode ('/ü' appears in two lines)" in run.stderr.decode()
 
 
 def test_options_that_make_no_sense_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -166,7 +166,7 @@ def test_a_source_that_is_none_is_told(tmp_path: pytest.TempPathFactory, capsys:
 
 def test_a_txn_is_named_by_its_zxid_alone(server: ServerProcess, capsys: Captured) -> None:
     assert undo.main([str(server.data_dir), "--txn", "2h ago"]) == 1
-    assert "'2h ago' is no zxid; " in capsys.readouterr().err
+    assert "'2h ago' is not a zxid; " in capsys.readouterr().err
 
 
 def test_a_quota_is_brought_back_and_counts_what_is_there_now(

@@ -139,7 +139,7 @@ def test_what_is_cut_off_or_of_another_kind_is_named(tmp_path: Path, history: Hi
     written(tmp_path)
     whole = (tmp_path / "backup").read_bytes()
     (tmp_path / "cut").write_bytes(whole[:-100])
-    with pytest.raises(DamageError, match=r"was cut off: its .* bytes end before its end"):
+    with pytest.raises(DamageError, match=r"was cut off: its .* bytes lack the end marker"):
         open_source(tmp_path / "cut")
     for version in (1, 9):
         (tmp_path / "other").write_bytes(NAME + b"%d\n" % version + whole[len(MAGIC) :])

@@ -114,7 +114,7 @@ def test_a_changed_line_is_found_and_told_how_to_be_meant(tmp_path: Path) -> Non
         ("[]", "line 2"),
         ('{"path": null}', "line 2.*null"),
         ('{"data": "x"}', "line 2.*it has no path"),
-        ('{"path": "x"}', "line 2.*'x' is no path of a znode: it does not begin with a slash"),
+        ('{"path": "x"}', "line 2.*'x' is not a valid znode path: it does not begin with a slash"),
         ('{"path": "/x/"}', "line 2.*ends with a slash"),
         ('{"path": "/x", "value": "a"}', "line 2.*a znode has no 'value'; it may have acl, data"),
         ('{"path": "/x", "Data": "a"}', "line 2.*a znode has no 'Data'; did you mean data?"),
@@ -201,7 +201,7 @@ def test_a_file_whose_name_ends_in_gz_is_packed(tmp_path: Path) -> None:
 def test_a_packed_file_that_is_cut_is_told(tmp_path: Path) -> None:
     file = tmp_path / "tree.jsonl.gz"
     file.write_bytes(gzip.compress(written(tmp_path, tree_of()).read_bytes())[:-9])
-    with pytest.raises(DamageError, match=r"tree.jsonl.gz: what gzip packed cannot be unpacked"):
+    with pytest.raises(DamageError, match=r"tree.jsonl.gz: the gzip data cannot be decompressed"):
         jsonlines_reader.read(file, lambda _: None)
 
 

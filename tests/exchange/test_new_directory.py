@@ -64,7 +64,7 @@ def test_no_server_begins_with_an_empty_tree_where_another_one_is_being_brought(
     tree = some_tree()
 
     def znodes() -> Iterator[tuple[bytes, bytes]]:
-        with pytest.raises(DirectoryUnusableError, match="an import or a restore into this directory is under way"):
+        with pytest.raises(DirectoryUnusableError, match="an import or a restore into this directory is in progress"):
             Store.open(tmp_path)
         yield from sorted(tree.records.items())
 

@@ -91,7 +91,7 @@ def test_where_nothing_is_sound_nothing_is_made(copy: Path, tmp_path: Path) -> N
     (copy / "log" / "data.mdb").write_bytes(b"\0" * 9000)
     for file in (copy / "tree" / "data.mdb", *(copy / "snapshots").glob("*/data.mdb")):
         flip(file, b"beside", all_of_them=True)
-    with open_source(copy) as source, pytest.raises(StorageError, match="no tree in here is sound"):
+    with open_source(copy) as source, pytest.raises(StorageError, match="no tree in here is intact"):
         repair(source, tmp_path / "new")
     assert not (tmp_path / "new").exists()
 

@@ -88,7 +88,7 @@ def test_a_sound_snapshot_is_not_blamed_for_the_checkpoint_of_the_same_moment(tm
 
 def test_a_lost_end_of_the_log_is_found(made: Made) -> None:
     rewrite_segment(made.root / "log", len(made.history.segments) - 1, None)
-    assert "the server stopped in order at" in only(made.root)
+    assert "the server shut down cleanly at" in only(made.root)
 
 
 def test_a_backup_whose_log_does_not_lead_to_its_tree_is_found(tmp_path: Path) -> None:

@@ -46,6 +46,6 @@ def test_damage_in_the_journal_is_told_once(tmp_path: Path, history: History) ->
     file.write_bytes(flip(file.read_bytes(), 5000))
     stored = StoredLog(tmp_path)
     [trouble] = stored.troubles
-    assert "are not what was written" in trouble
+    assert "do not match their checksum" in trouble
     assert stored.end.zxid == 0
     stored.close()

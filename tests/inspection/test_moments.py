@@ -130,7 +130,7 @@ def test_an_hour_that_clocks_leave_out_is_the_one_that_they_go_on_with(monkeypat
     "text", ["", "soon", "25:00", "2026-13-01", "3 moons ago", "ago", "tomorrow 14:00", "Sun Mar 1 14:00:00 XYZ 2026"]
 )
 def test_what_is_no_moment_is_refused_with_examples(text: str) -> None:
-    with pytest.raises(StorageError, match=r'is no moment. Write a zxid .* or "2h ago"'):
+    with pytest.raises(StorageError, match=r'is not a time or a zxid. Write a zxid .* or "2h ago"'):
         moments.time_ms_of(text, NOW_MS)
 
 

@@ -42,7 +42,7 @@ def test_regular_expressions_case_and_plain_text() -> None:
     assert data_matcher("a.c", is_fixed=True)(b"xa.cx")
     assert not data_matcher("a.c", is_fixed=True)(b"abc")
     for make_matcher in (lambda: path_matcher("(", is_regex=True), lambda: data_matcher("(")):
-        with pytest.raises(StorageError, match="is no regular expression"):
+        with pytest.raises(StorageError, match="is not a regular expression"):
             make_matcher()
 
 

@@ -112,9 +112,9 @@ def test_moments_lead_to_zxids(made: Made) -> None:
         assert source.resolve("2023-11-14T22:13:20Z") == made.history.segments[0].last_zxid
         assert source.resolve("now") == made.end
         assert source.zxid_at(START_MS - 1) is None
-        with pytest.raises(StorageError, match="lies before history: history reaches over 0x0 to"):
+        with pytest.raises(StorageError, match="is before the start of the history: history covers 0x0 to"):
             source.resolve("2001-01-01")
-        with pytest.raises(StorageError, match="is no moment"):
+        with pytest.raises(StorageError, match="is not a time or a zxid"):
             source.resolve("some day")
         assert source.time_ms_at(made.end + 1) is None
         assert source.time_ms_at(2 * EPOCH - 1) is None
@@ -149,7 +149,7 @@ def test_a_span_may_begin_before_the_first_txn_ever(made: Made, tmp_path: Path) 
         assert source.resolve_since("7") == 7
         assert source.resolve_since("now") == made.end
     purged = make(tmp_path / "purged", purges=True)
-    with open_source(purged.root) as source, pytest.raises(StorageError, match="lies before history"):
+    with open_source(purged.root) as source, pytest.raises(StorageError, match="is before the start of the history"):
         source.resolve_since("2001-01-01")
 
 
@@ -367,7 +367,7 @@ def test_who_looks_before_a_gap_is_told_where_that_is(tmp_path: Path) -> None:
         assert source.facts.pasts == [earlier]
         with pytest.raises(StorageError, match=f"cannot be seen any more: .* is in {earlier}"):
             source.view(1)
-        with pytest.raises(StorageError, match=f"lies before history: .* is in {earlier}"):
+        with pytest.raises(StorageError, match=f"is before the start of the history: .* is in {earlier}"):
             source.resolve("2001-01-01")
 
 

@@ -193,7 +193,7 @@ def test_a_zxid_that_history_does_not_reach_is_refused(tmp_path: Path) -> None:
     with open_source(made.root) as source:
         first = source.facts.start.zxid
         assert dict(source.view(first).znodes()) == made.states[first]
-        with pytest.raises(StorageError, match="cannot be seen any more: history reaches over 0x"):
+        with pytest.raises(StorageError, match="cannot be seen any more: history covers 0x"):
             source.view(first - 1)
         with pytest.raises(StorageError, match="history ends at 0x"):
             source.view(made.end + 1)

@@ -129,7 +129,11 @@ def test_requests_of_one_connection_are_answered_in_their_order(server: ServerPr
 
 def test_moments_that_cannot_be_seen_are_refused_in_plain_words(server: ServerProcess, connect: Connect) -> None:
     connect(server).create("/a")
-    for at, words in (("0x999999", "there is no 0x999999 yet"), ("1999-01-01", "before history"), ("x", "no moment")):
+    for at, words in (
+        ("0x999999", "there is no 0x999999 yet"),
+        ("1999-01-01", "before the start"),
+        ("x", "not a time"),
+    ):
         shell = run_zkstore("shell", "-server", server.hosts, "get", "--at", at, "/a")
         assert shell.returncode == 1
         assert words in shell.stderr

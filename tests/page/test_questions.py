@@ -266,7 +266,7 @@ async def test_questions_that_make_no_sense_are_answered_with_a_sentence(tmp_pat
         assert "is not a valid path" in (await browser.ask("znode", path="a//b"))["error"]
         assert "has to be a number" in (await browser.ask("children", path="/", first="x"))["error"]
         assert "history ends" in (await browser.ask("znode", path="/", at="0xffffff"))["error"]
-        assert "no moment" in (await browser.ask("znode", path="/", at="soon"))["error"]
+        assert "not a time" in (await browser.ask("znode", path="/", at="soon"))["error"]
 
 
 async def test_files_are_shown_whole_but_to_nobody_else(tmp_path: Path) -> None:

@@ -63,7 +63,7 @@ def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(
         server.stop()
         kept = {path: path.read_bytes() for path in server.data_dir.rglob("*") if path.is_file()}
         monkeypatch.setattr(versions, "SPOKEN", Versions(5, 5))
-        too_old = f"has gone over to version 6, and zkstore {VERSION} knows version 5"
+        too_old = f"has moved to version 6, and zkstore {VERSION} knows version 5"
         with pytest.raises(ServerFailedError, match=too_old):
             server.start()
         assert {path: path.read_bytes() for path in server.data_dir.rglob("*") if path.is_file()} == kept

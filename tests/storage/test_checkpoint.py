@@ -175,7 +175,7 @@ def test_a_spoilt_file_is_damage(tmp_path: Path) -> None:
     checkpoint = Checkpoint(tmp_path)
     write(checkpoint, Tree.new(), [])
     (tmp_path / "data.mdb").write_bytes(b"not LMDB's" * 2_000)
-    with pytest.raises(DamageError, match="this is no LMDB file"):
+    with pytest.raises(DamageError, match="this is not an LMDB file"):
         checkpoint.load()
 
 

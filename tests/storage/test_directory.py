@@ -157,7 +157,7 @@ def test_the_log_directory_may_lie_in_the_data_directory(tmp_path: Path, below: 
 
 @pytest.mark.parametrize(("root", "log"), [(".", "tree"), (".", "snapshots/log"), (".", "damaged-1"), ("log", ".")])
 def test_the_two_directories_must_not_hold_parts_of_each_other(tmp_path: Path, root: str, log: str) -> None:
-    with pytest.raises(DirectoryUnusableError, match="would hold parts of each other"):
+    with pytest.raises(DirectoryUnusableError, match="would overlap"):
         Store.open(tmp_path / root, log_directory=tmp_path / log)
 
 
@@ -223,7 +223,7 @@ def test_a_format_file_without_its_checksum_is_damage(tmp_path: Path) -> None:
     Store.open(tmp_path).close()
     file = tmp_path / "format"
     file.write_text(json.dumps(checked_json.decode(file.read_bytes())))
-    with pytest.raises(DamageError, match="its checksum does not fit"):
+    with pytest.raises(DamageError, match="its checksum does not match"):
         Store.open(tmp_path)
 
 
@@ -304,8 +304,8 @@ def refusing(code: int) -> Callable[..., None]:
 @pytest.mark.usefixtures("_lockless")
 def test_a_disk_without_locks_is_warned_of_and_used(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     Store.open(tmp_path).close()
-    assert "this disk knows no locks" in caplog.text
-    assert "did not stop in order" not in caplog.text
+    assert "this file system has no locks" in caplog.text
+    assert "did not shut down cleanly" not in caplog.text
 
 
 @pytest.mark.usefixtures("_lockless")
@@ -374,5 +374,5 @@ def test_a_replaced_file_has_all_of_its_new_content(tmp_path: Path) -> None:
 def test_a_file_that_this_user_may_not_use_is_no_fault_of_the_disk(tmp_path: Path) -> None:
     error = durable_files.translated(PermissionError(errno.EACCES, "Permission denied"), tmp_path / "log.1")
     assert str(error).endswith(
-        "log.1: cannot be used: Permission denied. Run this as its owner, or give this user the right to it"
+        "log.1: cannot be used: Permission denied. Run this as its owner, or give this user access to it"
     )

@@ -86,7 +86,7 @@ def test_a_mark_that_is_missing_beside_what_is_written_with_it_is_damage(tmp_pat
     with env.begin() as batch:
         batch.put(b"sessions", b"\x80", db=env.databases[b"meta"])
     env.close()
-    with pytest.raises(DamageError, match="there is no mark"):
+    with pytest.raises(DamageError, match="has metadata but no mark"):
         image.load(tmp_path)
 
 

@@ -163,7 +163,7 @@ def crash(tmp_path_factory: pytest.TempPathFactory) -> Crash:
 
 @given(at=st.integers(0, JOURNAL_BYTES - 1))
 def test_a_flipped_bit_anywhere_is_found(crash: Crash, at: int) -> None:
-    with pytest.raises(DamageError, match="not what was written"):
+    with pytest.raises(DamageError, match="do not match their checksum"):
         found(flip(crash.after, at))
 
 
@@ -182,7 +182,7 @@ def test_records_after_a_gap_are_damage(tmp_path: Path, segments: list[Segment])
     """As where a disk has lost a write that it had confirmed."""
     content = written(tmp_path / "journal", segments[:1], segments[1:2])
     at = 2 * 4096
-    with pytest.raises(DamageError, match="after a gap at zxid 0x1"):
+    with pytest.raises(DamageError, match="follows a gap at zxid 0x1"):
         found(written(tmp_path / "journal")[:at] + content[at:])
 
 
@@ -204,7 +204,7 @@ def test_a_journal_of_another_length_stays_as_long_as_it_is(tmp_path: Path, segm
     assert file.stat().st_size == before
     assert found(journal.read(file)) == segments
     for length in (before - SECTOR_BYTES, before - 1, SECTOR_BYTES):
-        with pytest.raises(DamageError, match=f"{length} bytes, not {before}|not what was written"):
+        with pytest.raises(DamageError, match=f"{length} bytes, not {before}|do not match their checksum"):
             found(journal.read(file)[:length])
 
 

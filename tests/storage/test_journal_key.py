@@ -57,7 +57,7 @@ def test_a_slot_that_was_written_by_half_leaves_the_one_before(path: Path, repla
 @pytest.mark.parametrize("content", [b"", b"zkG1", bytes(8192)])
 def test_a_file_without_any_generation_is_damage(path: Path, content: bytes) -> None:
     path.write_bytes(content)
-    with pytest.raises(DamageError, match="neither half"):
+    with pytest.raises(DamageError, match="both slots"):
         GenerationFile(path)
 
 

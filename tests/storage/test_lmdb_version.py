@@ -115,7 +115,7 @@ def test_what_the_newer_lmdb_wrote_is_converted_by_a_start(tmp_path: Path, newer
     assert len(files) == 3
     for file in files:
         rewrite(file)
-        with pytest.raises(FormatTooNewError, match="sound, but of LMDB's format 3"):
+        with pytest.raises(FormatTooNewError, match="intact, but has LMDB's format 3"):
             structure.check(file)
         with pytest.raises(FormatTooNewError):
             PageFile(file)
@@ -146,7 +146,7 @@ def test_where_it_cannot_be_converted_it_stays_as_it_is(
         raise lmdb.Error("LMDB data format v3 is not supported by this build")
 
     monkeypatch.setattr(lmdb, "open", refuse)
-    with pytest.raises(FormatTooNewError, match="sound"):
+    with pytest.raises(FormatTooNewError, match="intact"):
         Store.open(tmp_path)
     assert file.read_bytes() == content
 

@@ -307,7 +307,7 @@ def test_a_fork_is_found(tmp_path: Path, history: History) -> None:
     other.fill(1)
     rewrite_segment(tmp_path, 1, other.add(create(b"/other")).data)
     log = Log(tmp_path)
-    with pytest.raises(DamageError, match="which stands before it") as caught:
+    with pytest.raises(DamageError, match="which precedes it") as caught:
         list(log.read(0))
     assert caught.value.zxid == EPOCH + 3
     log.close()

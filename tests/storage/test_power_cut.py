@@ -366,9 +366,9 @@ def test_a_disk_that_did_not_keep_an_append_stops_the_server(
 
 def stops(log: Log, history: History) -> None:
     """Nothing more is written."""
-    with pytest.raises(StorageError, match="since the disk failed"):
+    with pytest.raises(StorageError, match="because the disk failed"):
         log.append(history.segments[1:2])
-    with pytest.raises(StorageError, match="since the disk failed"):
+    with pytest.raises(StorageError, match="because the disk failed"):
         log.set_epochs(Epochs(1, 1))
     log.close()
 

@@ -67,5 +67,5 @@ def test_one_fault_is_no_proof_and_the_same_again_is(environment: Path, monkeypa
     probe.refuse_fatal(environment)
     assert left == []
     let_end(monkeypatch, ends(signal.SIGKILL), ends(signal.SIGBUS), ends(signal.SIGBUS))
-    with pytest.raises(DamageError, match=r"gave up \(SIGBUS\)"):
+    with pytest.raises(DamageError, match=r"while reading the file \(SIGBUS\)"):
         probe.refuse_fatal(environment)

@@ -225,7 +225,7 @@ def test_without_any_way_back_recovery_refuses_and_says_why(tmp_path: Path, hist
     damage_tree(tmp_path, "flipped bit")
     error = refusal(tmp_path)
     assert error.zxid == EPOCH + 11
-    assert "No sound snapshot has an unbroken log after it" in str(error)
+    assert "No intact snapshot has an unbroken log after it" in str(error)
     assert "zkstore verify" in str(error)
     assert (tmp_path / "tree").exists()
 
@@ -309,7 +309,7 @@ def test_a_tail_lost_after_an_orderly_stop_is_found_at_every_start(tmp_path: Pat
     stop_in_order(tmp_path, history)
     rewrite_segment(tmp_path / "log", 2, None)
     for _ in range(2):
-        assert "stopped in order at 0x100000003" in str(refusal(tmp_path))
+        assert "shut down cleanly at 0x100000003" in str(refusal(tmp_path))
 
 
 def test_another_tree_than_the_one_stopped_with_is_found(tmp_path: Path, history: History) -> None:
@@ -333,7 +333,7 @@ def test_a_note_that_is_damaged_itself_costs_a_warning_and_no_start(
     store.close()
     assert same(found.tree, history.tree)
     (warning,) = found.report.warnings
-    assert f"{tmp_path / 'clean'}: the note of an orderly stop cannot be read" in warning
+    assert f"{tmp_path / 'clean'}: the clean-shutdown marker cannot be read" in warning
     assert not (tmp_path / "clean").exists()
 
 

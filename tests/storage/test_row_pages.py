@@ -76,5 +76,5 @@ def test_a_key_that_is_no_zxid_is_damage(tmp_path: Path, history: History) -> No
     log.close()
     with lmdb.open(str(tmp_path), max_dbs=4) as env, env.begin(write=True, db=env.open_db(b"segments")) as batch:
         batch.put(b"\0\0\0\2", b"anything")
-    with pytest.raises(DamageError, match="which is no zxid"):
+    with pytest.raises(DamageError, match="which is not a zxid"):
         Log(tmp_path)

@@ -192,7 +192,7 @@ def test_a_cut_takes_the_tree_back(tmp_path: Path, history: History) -> None:
     store.append(history.fill(2))
     found = store.truncate_after(at)
     assert (found.tree.records, found.tree.zxid) == (there, at)
-    with pytest.raises(StorageError, match="the checkpoint is of"):
+    with pytest.raises(StorageError, match="the checkpoint is at"):
         store.truncate_after(EPOCH + 2)
     store.close()
 
@@ -329,5 +329,5 @@ def test_damage_that_cannot_be_healed_comes_with_the_command_that_brings_the_new
     with pytest.raises(DamageError) as refused:
         Store.open(tmp_path)
     assert f"`zkstore verify {tmp_path} --repair-to NEWDIR` saves the newest tree" in str(refused.value)
-    assert f"`zkstore restore {older.path} NEWDIR` brings back" in str(refused.value)
+    assert f"`zkstore restore {older.path} NEWDIR` restores" in str(refused.value)
     assert f"ends at zxid {older.zxid:#x}" in str(refused.value)

@@ -104,7 +104,7 @@ def test_a_server_that_ends_gives_up_a_checkpoint_that_is_not_on_disk(tmp_path: 
     checkpoint.begin()
     checkpoint.put(third(tree))
     with pytest.raises(GivenUpError):
-        checkpoint.finish(Mark(3, tree.digest, crc=7), tree.sessions, haste=haste)
+        checkpoint.finish(Mark(3, tree.digest, crc=7), tree.sessions, urgency=haste)
     again = Checkpoint(tmp_path)
     again.go_back()
     assert loaded(again).records == records
@@ -132,5 +132,5 @@ def test_a_way_back_beside_a_damaged_file_leaves_the_damage_to_whoever_loads_it(
     failpoints.arm("")
     (tmp_path / "data.mdb").write_bytes(b"not LMDB's" * 2_000)
     checkpoint.go_back()
-    with pytest.raises(DamageError, match="this is no LMDB file"):
+    with pytest.raises(DamageError, match="this is not an LMDB file"):
         checkpoint.load()

@@ -1,5 +1,6 @@
-"""Data that goes in and out: backups, Apache ZooKeeper's files, JSON lines.
+"""Export and import of data: backups, Apache ZooKeeper's files, and JSON lines.
 
-Out: `backup`, `jsonlines` and `apache.snapshot_writer` each write a `content.Content`. In: `restore`,
-`jsonlines_reader` and `apache.importing` each read a tree, and `new_directory` makes a data directory of it.
+To export, `backup_writer`, `jsonlines` and `apache.snapshot_writer` each write a `content.TreeContent`. To import,
+`restore`, `jsonlines_reader` and `apache.importing` each read a tree, and `new_directory` turns it into a data
+directory.
 """

@@ -1,7 +1,7 @@
-"""Writes a backup: a tree as of one exact zxid and, with `with_history`, all the history that the source has.
+"""Writes a backup: the tree at one exact zxid and, with `with_history`, all the history that the source has.
 
-The source may be the directory of a running server: it is read beside it, and what is written is checked on the way, so
-that a backup which was completed holds what it says.
+The source may be the directory of a running server. All data is verified while it is copied, so a completed backup is
+known to be consistent.
 """
 
 from __future__ import annotations
@@ -23,34 +23,36 @@ from zkstore.wire.segment import Segment
 
 
 class BackupOrigin(Protocol):
-    """What a backup is made of: an `inspection.source.Source`, or a server that is asked over the network."""
+    """The source of a backup: an `inspection.source.Source`, or a server that is queried over the network."""
 
     @property
     def facts(self) -> SourceFacts:
-        """What is known without reading on."""
+        """The summary of the source."""
         ...
 
     @property
     def damage(self) -> list[DamageError]:
-        """What could not be read so far."""
+        """The errors found so far."""
         ...
 
     def view(self, zxid: int | None = None) -> Content:
-        """The tree as of then, or of now."""
+        """Return the tree at `zxid`, or the newest tree for None."""
         ...
 
     def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
-        """The segments that hold the zxids between the two."""
+        """Yield the segments that hold the zxids after `after_zxid` up to `up_to_zxid`."""
         ...
 
     def time_ms_at(self, zxid: int) -> int | None:
-        """When a txn was proposed, in ms; None if that is not known."""
+        """Return when a txn was proposed, or None if that is unknown."""
         ...
 
 
 class Written(NamedTuple):
-    """What is in the new backup. `first_zxid` is the oldest that can be seen in it; up to `committed_zxid` it is known
-    to be committed."""
+    """A summary of a new backup.
+
+    `first_zxid` is the oldest zxid that it covers. Its txns up to `committed_zxid` are known to be committed.
+    """
 
     zxid: int
     committed_zxid: int
@@ -71,11 +73,10 @@ def write(
     progress: Callable[[str], None] = lambda _: None,
     znodes_expected: int | None = None,
 ) -> Written:
-    """Write a backup of `source`, as of `zxid` or of now, into a file that need not be able to seek.
+    """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
 
-    `znodes_expected` stands in the reports to `progress` where the source does not tell how many there are.
-
-    Raises DamageError where the source is not sound, and StorageError where it does not reach to `zxid`.
+    `znodes_expected` is the total for progress reports, if the source does not know it. Raises DamageError if the
+    source is damaged, and StorageError if it does not cover `zxid`.
     """
     writer = _Writer(file, progress, znodes_expected)
     writer.put(backup_format.MAGIC)
@@ -125,7 +126,7 @@ def write(
 
 
 def _crc_at(source: BackupOrigin, zxid: int) -> int:
-    """The CRC of the segment that ends there; 0 where that is not known, or in the middle of one."""
+    """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
     facts = source.facts
     known = {facts.end.zxid: facts.end.crc, facts.start.zxid: facts.start.crc}
     for image in (facts.checkpoint, *facts.snapshots):
@@ -135,7 +136,7 @@ def _crc_at(source: BackupOrigin, zxid: int) -> int:
 
 
 def _cut(segment: Segment, zxid: int) -> Segment:
-    """Only what is in a segment up to a zxid: the moment that is wanted may lie between txns of one group commit."""
+    """Return the segment truncated after `zxid`. The requested zxid may be in the middle of a group commit."""
     return segments_.encode(
         segments_.txns(segment)[: zxid - segment.first_zxid + 1],
         prev_zxid=segment.prev_zxid,
@@ -148,7 +149,7 @@ def _cut(segment: Segment, zxid: int) -> Segment:
 
 
 class _Writer:
-    """Appends to the file, and knows where it is, and whether a znode in it `has_overflowed`."""
+    """Appends blocks to the file. It tracks the offset, and whether any znode has an overflowed counter."""
 
     def __init__(self, file: BinaryIO, progress: Callable[[str], None], znodes_expected: int | None) -> None:
         self.at = 0
@@ -158,14 +159,14 @@ class _Writer:
         self._znodes_expected = znodes_expected
 
     def put(self, data: bytes) -> int:
-        """Append to the file; returns where the data begins."""
+        """Append to the file, and return the offset at which the data starts."""
         at = self.at
         self._file.write(data)
         self.at += len(data)
         return at
 
     def image(self, content: Content, crc: int) -> ImagePlace:
-        """A whole tree. Raises DamageError where it is not what its digest says."""
+        """Write a whole tree. Raises DamageError if it does not match its digest."""
         blocks: list[tuple[bytes, int]] = []
         znodes = data_bytes = ephemerals = 0
         for rows in _blocks(checked(content)):
@@ -182,7 +183,7 @@ class _Writer:
         return ImagePlace(content.zxid, content.digest, crc, znodes, data_bytes, ephemerals, sessions, tuple(blocks))
 
     def log(self, source: BackupOrigin, after_zxid: int, up_to_zxid: int) -> tuple[int, LogPlace]:
-        """All segments between two zxids, and how many they are."""
+        """Write all segments between two zxids. Return their count and the log's index entry."""
         blocks: list[tuple[int, int]] = []
         start = end = (after_zxid, _crc_at(source, after_zxid))
         count = size = written = 0
@@ -208,7 +209,7 @@ class _Writer:
         return count, LogPlace(start, end, *times, tuple(blocks))
 
     def end(self, index: Index) -> None:
-        """Write the index and the file's end."""
+        """Write the index and the trailer."""
         content = index._asdict()
         content["images"] = [image._asdict() for image in index.images]
         content["log"] = None if index.log is None else index.log._asdict()
@@ -218,7 +219,7 @@ class _Writer:
 
 
 def _blocks(znodes: Iterator[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
-    """About a megabyte at a time."""
+    """Group the znodes into blocks of about `BLOCK_BYTES`."""
     rows: list[tuple[bytes, bytes]] = []
     size = 0
     for row in znodes:

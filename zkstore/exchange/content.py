@@ -1,4 +1,4 @@
-"""What an export reads: one tree, as of one zxid. A `View` of `zkstore.inspection` is one."""
+"""The input of an export: one tree at one zxid. A `View` of `zkstore.inspection` implements it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 
 
 class Content(Protocol):
-    """A tree that can be gone through more than once."""
+    """A tree that can be iterated more than once."""
 
     @property
     def zxid(self) -> int:
@@ -26,21 +26,21 @@ class Content(Protocol):
 
     @property
     def sessions(self) -> Mapping[int, SessionRecord]:
-        """By session id."""
+        """All sessions, by id."""
         ...
 
     def znodes(self) -> Iterator[tuple[bytes, bytes]]:
-        """Every znode as (path, record), in the order of paths, which puts parents before children."""
+        """Yield every znode as (path, record) in path order, which puts parents before children."""
         ...
 
 
 def znode_count(content: Content) -> int | None:
-    """How many znodes it has, where that is known without reading them."""
+    """Return the number of znodes, or None if that would require reading them."""
     return content.znodes_expected if isinstance(content, View) else None
 
 
 def checked(content: Content) -> Iterator[tuple[bytes, bytes]]:
-    """Its znodes; DamageError after the last one if they are not what the digest says."""
+    """Yield the znodes, and raise DamageError after the last one if they do not match the digest."""
     actual = sum(session_digest(number, session) for number, session in content.sessions.items())
     for path, record in content.znodes():
         actual += crc32(record, crc32(path))

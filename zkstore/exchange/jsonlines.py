@@ -1,17 +1,18 @@
-"""A tree as lines of JSON, to be read and written by any program.
+"""The JSON lines format for a tree, which any program can read and write, and its writer.
 
     {"format": "zkstore tree", "version": 1, "zxid": "0x2a", "digest": "...", "epochs": [1, 1]}   the first line
     {"session": "0x...", "timeout_ms": 30000, "password": "..."}                  one for each session
     {"path": "/a", "data": "text", "stat": {...}, "acl": [...], "owner": "0x0"}    one for each znode, parents first
 
-Numbers of 64 bits are hexadecimal strings, for many readers of JSON take no more than 53 bits; so are passwords. Data
-that is not UTF-8 stands under "data_base64" instead, and such a path under "path_base64"; null is null. In "acl" each
-entry is [permissions, scheme, id]. "owner" tells what the Stat does not show: containers and TTL znodes. Where a
-znode's sequence numbers have passed 2147483647, it has "overflowed": true, and the first line the version 2.
+- Zxids, session ids and passwords are hex strings, because many JSON parsers keep only 53 bits. A zxid or session id
+  without 0x is read as decimal.
+- Data that is not UTF-8 is stored as "data_base64", and such a path as "path_base64". Null data is null.
+- Each entry of "acl" is [permissions, scheme, id].
+- "owner" also marks containers and TTL znodes, which the Stat does not show.
+- A znode whose sequence numbers have passed 2147483647 has "overflowed": true. The file then has version 2.
 
-What is written is read back to the same digest. Lines that were changed by hand are taken if the digest is taken out of
-the first line; a znode needs its path only, then. Data may be any JSON, too, and is then taken as it is written.
-A zxid or a session id without 0x is decimal.
+An exported file is read back to the same digest. An edited file is accepted if the digest is removed from the first
+line. A znode then needs only its path. Its data may also be any JSON value, which is stored exactly as written.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ ZXIDS: Final = ("czxid", "mzxid", "pzxid")
 
 
 def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> int:
-    """Write a new file, packed if its name ends in .gz; returns how many znodes are in it. Raises StorageError."""
+    """Write a new file, gzipped if its name ends in .gz, and return the number of znodes. Raises StorageError."""
     if out.exists():
         raise StorageError("this exists, and nothing is ever overwritten", where=out, advice="Name a new file")
     count = 0
@@ -56,7 +57,7 @@ def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str],
 
 
 def lines(content: Content, epochs: Epochs, progress: Callable[[str], None] = lambda _: None) -> Iterator[bytes]:
-    """All lines, each with its end."""
+    """Yield all lines, each with its newline."""
     header = {
         "format": FORMAT,
         "version": version_of(content.znodes()),
@@ -75,12 +76,12 @@ def lines(content: Content, epochs: Epochs, progress: Callable[[str], None] = la
 
 
 def version_of(znodes: Iterable[tuple[bytes, bytes]]) -> int:
-    """The version of the format that lines with these records need."""
+    """Return the format version that these znodes need."""
     return FORMAT_VERSION if any(map(_has_overflowed, znodes)) else PLAIN_VERSION
 
 
 def as_json(path: bytes, record: bytes) -> dict[str, Any]:
-    """A znode as it stands in its line."""
+    """Return the JSON object for a znode's line."""
     stat, extras = records_.stat_of(record), records_.extras_of(record)
     acl = OPEN_ACL if extras is None else extras.acl
     shown: dict[str, Any] = stat._asdict()

@@ -1,7 +1,7 @@
-"""Reads a tree from lines of JSON, as `jsonlines` writes them or as people have changed them since.
+"""Reads a tree from JSON lines, as `jsonlines` writes them or as a user has edited them.
 
-Other programs and editors may have been at the file: they pack it, put a byte-order mark before it, or spread an object
-over several lines. What could be meant in two ways, or would be lost, is refused with its line.
+The reader accepts what editors and other tools do to a file: gzip it, add a byte-order mark, or spread an object over
+several lines. It rejects anything that is ambiguous or would lose data, and names the line.
 """
 
 from __future__ import annotations
@@ -49,10 +49,11 @@ _STAT_BOUNDS: Final = {
 }
 
 LINE_BYTES_MAX: Final = 96 << 20
-"""The default limit for one znode's text. It has room for 64 MiB of data in base64; a small packed file can hold a line
-that no memory does."""
+"""The default limit for one znode's text, which is enough for 64 MiB of data in base64. Without a limit, a small
+gzipped file could hold a line that exhausts the memory.
+"""
 
-_LINES_MAX: Final = 1_000_000  # of one object, with the empty ones before it
+_LINES_MAX: Final = 1_000_000  # the most lines for one object, including the empty lines before it
 _REASON_CHARACTERS_MAX: Final = 500
 _MALFORMED: Final = (ValueError, TypeError, AttributeError, OverflowError, RecursionError)
 _PROGRESS_LINES: Final = 10_000
@@ -62,7 +63,7 @@ _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 
 
 class Lines(NamedTuple):
-    """What a file of lines holds."""
+    """The tree that was read from a file."""
 
     records: dict[bytes, bytes]
     sessions: dict[int, SessionRecord]
@@ -71,43 +72,44 @@ class Lines(NamedTuple):
 
 
 def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE_BYTES_MAX) -> Lines:
-    """The whole content of a file. Raises DamageError, which names the line, FormatTooNewError and StorageError."""
+    """Read a whole file. Raises DamageError, which names the line, FormatTooNewError and StorageError."""
     try:
         with packed.lines_of(file) as content, collector_paused():
-            return _LineReading(file, progress).read(content, line_bytes_max)
+            return _LineParser(file, progress).read(content, line_bytes_max)
     except OSError as error:
         raise translated(error, file) from error
     except UnicodeError as error:
-        raise DamageError(
-            f"the text changes its encoding on the way ({error})", where=file, advice="Save it as UTF-8"
-        ) from error
+        raise DamageError(f"the text mixes encodings ({error})", where=file, advice="Save it as UTF-8") from error
 
 
 def znodes(text: str, where: str) -> dict[bytes, bytes]:
-    """The records of lines that need not be a whole tree, by path; sessions are passed over. Raises DamageError."""
-    reading = _LineReading(Path(where), lambda _: None)
+    """Parse znodes that need not form a whole tree, and return their records by path. Raises DamageError.
+
+    Header and session lines are ignored.
+    """
+    parser = _LineParser(Path(where), lambda _: None)
     for number, line in _objects(io.StringIO(text), Path(where), len(text)):
-        reading.take_znode(number, line)
-    return reading.records
+        parser.add_znode(number, line)
+    return parser.records
 
 
-class _LineReading:
+class _LineParser:
     def __init__(self, file: Path, progress: Callable[[str], None]) -> None:
         self._file = file
         self._progress = progress
         self._records: dict[bytes, bytes] = {}
         self._sessions: dict[int, SessionRecord] = {}
-        self._is_proved = False  # a digest will tell whether all is as it was in a server
+        self._has_digest = False  # If so, the digest will verify that the file is an unedited export.
 
     def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> Lines:
-        """Raises DamageError, which names the line, and FormatTooNewError; OSError is for the caller to translate."""
+        """Read all lines. Raises DamageError, which names the line, and FormatTooNewError; also a raw OSError."""
         objects = _objects(content, self._file, line_bytes_max)
         zxid, digest, epochs = self._header(*next(objects, (1, b"")))
-        self._is_proved = digest is not None
-        load = json.loads if self._is_proved else _loaded
+        self._has_digest = digest is not None
+        load = json.loads if self._has_digest else _parse_object
         for number, line in objects:
             try:
-                self._take(load(line), line)
+                self._add_line(load(line), line)
             except _MALFORMED as error:
                 raise self._damage(number, error) from error
             if number % _PROGRESS_LINES == 0:
@@ -115,40 +117,40 @@ class _LineReading:
         for path, record in Tree.new().records.items():
             self._records.setdefault(path, record)
         self._count_children()
-        self._refuse_orphans()
+        self._check_ephemerals()
         self._check_digest(digest)
-        if not self._is_proved:
+        if not self._has_digest:
             self._count_quotas()
-            # The first line may be a new one, before znodes from somewhere.
+            # The header may be handwritten, with a lower zxid than the znodes that follow it.
             zxid = max(zxid, *map(_newest_zxid, self._records.values()))
         return Lines(self._records, self._sessions, zxid, epochs)
 
     @property
     def records(self) -> dict[bytes, bytes]:
-        """The znodes so far, by path."""
+        """The records read so far, by path."""
         return self._records
 
-    def take_znode(self, number: int, line: str | bytes) -> None:
-        """Take a line if it holds a znode. Raises DamageError."""
+    def add_znode(self, number: int, line: str | bytes) -> None:
+        """Add the line's znode, if it holds one. Raises DamageError."""
         try:
-            fields = _loaded(line)
+            fields = _parse_object(line)
             if "format" not in fields and "session" not in fields:
-                self._take(fields, line)
+                self._add_line(fields, line)
         except _MALFORMED as error:
             raise self._damage(number, error) from error
 
     def _header(self, number: int, line: str | bytes) -> tuple[int, int | None, Epochs]:
         try:
-            header = _loaded(line)
+            header = _parse_object(line)
             if header.get("format") != FORMAT:
                 raise ValueError(f"the format is {quoted(header.get('format'))}")
             refuse_unknown(whole_of(header["version"], "version"), FORMAT_VERSION, self._file)
-            _refuse_unknown(header, _HEADER_KEYS, "the first line")
+            _check_keys(header, _HEADER_KEYS, "the first line")
             digest = header.get("digest")
             epochs = Epochs(*(whole_of(each, "an epoch", 0, limits.EPOCH_MAX) for each in header.get("epochs", (0, 0))))
             zxid = _long(header, "zxid")
             if zxid < 0:
-                raise ValueError(f"{header['zxid']} is no zxid: these have 63 bits")
+                raise ValueError(f"{header['zxid']} is not a zxid: zxids have 63 bits")
             return zxid, None if digest is None else int(digest, 16), epochs
         except (KeyError, *_MALFORMED) as error:
             raise DamageError(
@@ -158,10 +160,10 @@ class _LineReading:
                 f' {{"format": "{FORMAT}", "version": {PLAIN_VERSION}, "zxid": "0x1"}}',
             ) from error
 
-    def _take(self, line: Mapping[str, Any], written: str | bytes) -> None:
-        """Take a line, which holds one session or one znode."""
+    def _add_line(self, line: Mapping[str, Any], written: str | bytes) -> None:
+        """Add the session or the znode that a line holds."""
         if "session" in line:
-            _refuse_unknown(line, _SESSION_KEYS, "a session")
+            _check_keys(line, _SESSION_KEYS, "a session")
             number = _long(line, "session")
             password = bytes.fromhex(line["password"]) if "password" in line else password_of(number)
             if "timeout_ms" not in line:
@@ -171,18 +173,18 @@ class _LineReading:
                 raise ValueError(f"a timeout of {timeout_ms:,} ms is out of range")
             self._sessions[number] = SessionRecord(timeout_ms, password)
             return
-        _refuse_unknown(line, _ZNODE_KEYS, "a znode")
+        _check_keys(line, _ZNODE_KEYS, "a znode")
         path = _path_of(line)
-        if not self._is_proved and (flaw := paths.flaw(path)):
-            raise ValueError(f"{quoted(paths.text_of(path))} is no path of a znode: {flaw}")
+        if not self._has_digest and (flaw := paths.flaw(path)):
+            raise ValueError(f"{quoted(paths.text_of(path))} is not a valid znode path: {flaw}")
         if path in self._records:
-            raise ValueError(f"{quoted(paths.text_of(path))} stands in two lines")
-        if not self._is_proved and line.get("acl") == []:
+            raise ValueError(f"{quoted(paths.text_of(path))} appears in two lines")
+        if not self._has_digest and line.get("acl") == []:
             raise ValueError("an ACL without entries lets everybody do everything; leave it out if that is meant")
         self._records[path] = _record_of(line, written)
 
     def _count_children(self) -> None:
-        """Count each znode's children, whatever its line says."""
+        """Set each znode's num_children to the actual count, whatever its line says."""
         records = self._records
         counts = Counter(paths.parent_of(path) for path in records if path != paths.ROOT)
         for parent in counts:
@@ -192,8 +194,8 @@ class _LineReading:
                     where=self._file,
                     advice="Add one",
                 )
-        if not self._is_proved:
-            _settle_counters(records, counts)
+        if not self._has_digest:
+            _fix_counters(records, counts)
             return
         for path, record in records.items():
             at = records_.image_end(record) - _CHILD_COUNT_FROM_IMAGE_END
@@ -202,7 +204,7 @@ class _LineReading:
                 records[path] = record[:at] + count + record[at + 4 :]
 
     def _count_quotas(self) -> None:
-        """Lines may have come or gone below a quota, and servers only add to what is said of its use."""
+        """Recompute the quota usage. An edit may have added or removed znodes, and servers only apply deltas."""
         for path, text in quota_usage(self._records).items():
             record = self._records[path]
             stat, rest = records_.stat_of(record), record[records_.image_end(record) :]
@@ -210,8 +212,8 @@ class _LineReading:
                 stat = stat._replace(data_length=len(text))
                 self._records[path] = records_.make(text, stat, owner=stat.ephemeral_owner) + rest
 
-    def _refuse_orphans(self) -> None:
-        """An ephemeral without a session would stay for ever, and so would what lies below one."""
+    def _check_ephemerals(self) -> None:
+        """Reject an ephemeral without a session, and one with children. Either would leave znodes behind for ever."""
         for path, record in self._records.items():
             stat = records_.stat_of(record)
             owner = stat.ephemeral_owner
@@ -249,17 +251,17 @@ class _LineReading:
         )
 
 
-# --- counters of sequential names ---------------------------------------------------------------------
+# --- sequence counters --------------------------------------------------------------------------------
 #
-# A server stores no counter: it derives the next number from the Stat, as the number of children that the znode ever
-# had. If an edit leaves that number too low, the next name is taken and every create fails. So each counter is raised
-# past the count of children, and past the numbers in the names of new ones.
+# A server stores no counter. It derives the next sequence number from the Stat, as the number of children that the
+# znode has ever had. If an edit leaves that number too low, the next name already exists and every create fails. So
+# each counter is raised to at least the number of children, and past the numbers in the names of added ones.
 
 
-def _settle_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -> None:
-    """Have the Stats say how many children there are, and ever were. They hold what the lines say of both.
+def _fix_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -> None:
+    """Correct num_children and cversion in each Stat, which so far hold the values from the file.
 
-    `counts` has the children of every znode that has any.
+    `counts` has the number of children of every znode that has any.
     """
     for path, created in _least_created(records, counts).items():
         record = records[path]
@@ -273,7 +275,7 @@ def _settle_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -
 
 
 def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) -> dict[bytes, int]:
-    """By path. What every tree has from its beginning does not count."""
+    """Return the lowest valid counter for each path. The znodes that every tree starts with do not count."""
     least = {path: counts.get(path, 0) for path in records}
     for path in paths.PROTECTED - {paths.ROOT}:
         least[paths.parent_of(path)] -= 1
@@ -292,13 +294,14 @@ def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) 
 
 
 def _objects(content: IO[Any], where: Path, bytes_max: int) -> Iterator[tuple[int, str | bytes]]:
-    """Every object with the number of its first line: one a line, or with a brace alone at its begin and its end.
+    """Yield the text of each object with the number of its first line.
 
-    Raises DamageError as soon as one is too long, with the empty lines before it.
+    An object is either one line, or runs from a line with only "{" to a line that starts with "}". Raises DamageError
+    as soon as an object, including the empty lines before it, is too long.
     """
     parts: list[Any] = []
     begin = last = size = 0
-    end = content.read(0)  # empty text, or empty bytes
+    end = content.read(0)  # "" or b"", to match the stream
     for number, line in enumerate(iter(partial(content.readline, bytes_max + 1), end), 1):
         size += len(line)
         if size > bytes_max:
@@ -327,8 +330,8 @@ def _objects(content: IO[Any], where: Path, bytes_max: int) -> Iterator[tuple[in
         yield begin, parts[0][:0].join(parts)
 
 
-def _loaded(line: str | bytes) -> Any:
-    """JSON in which no key of the object itself stands twice; of two values the first one would be lost."""
+def _parse_object(line: str | bytes) -> Any:
+    """Parse a JSON object, and reject duplicate top-level keys, because the first value would be lost."""
     if not line:
         raise ValueError("there is nothing in the file")
     if line.lstrip()[:1] in ("[", b"["):
@@ -354,7 +357,7 @@ def _repeated(pairs: list[tuple[str, Any]]) -> str:
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_Pairs)
 
 
-def _refuse_unknown(line: Mapping[str, Any], known: frozenset[str], what: str) -> None:
+def _check_keys(line: Mapping[str, Any], known: frozenset[str], what: str) -> None:
     if line.keys() <= known:
         return
     name = next(name for name in line if name not in known)
@@ -373,11 +376,11 @@ def _path_of(line: Mapping[str, Any]) -> bytes:
 
 
 def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
-    """The record that a line describes, with as many children as it says. Raises ValueError and its like."""
+    """Build the record that a line describes, with its stated num_children. Raises one of `_MALFORMED`."""
     data = _bytes(line, "data", written) if "data" in line or "data_base64" in line else b""
     shown = line.get("stat", {})
     if not isinstance(shown, dict):
-        raise ValueError("the stat is no object in braces")
+        raise ValueError("the stat is not an object in braces")
     fields = {name: value for name, value in shown.items() if name != "data_length"}
     for name in (*ZXIDS, "ephemeral_owner"):
         if name in fields:
@@ -395,7 +398,7 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
         raise ValueError("overflowed is neither true nor false")
     try:
         return records_.make(data, stat, acl, owner, has_overflowed=has_overflowed)
-    except StructError:  # Only then is each number looked at: an export has millions, and all are right.
+    except StructError:  # Validate the numbers only now, because an export has millions of valid ones.
         return records_.make(data, _with_whole_numbers(stat), acl, owner, has_overflowed=has_overflowed)
 
 
@@ -426,17 +429,17 @@ def _bytes(line: Mapping[str, Any], name: str, written: str | bytes = "") -> byt
     value = line[name]
     if value is not None and not isinstance(value, str):
         if not written:
-            raise ValueError(f"the {name} is no text in quotes")
-        value = _as_written(written if isinstance(written, str) else written.decode("utf-8-sig"), name)
+            raise ValueError(f"the {name} is not a string in quotes")
+        value = _source_text(written if isinstance(written, str) else written.decode("utf-8-sig"), name)
     return None if value is None else value.encode("utf-8", "surrogatepass")
 
 
-def _as_written(line: str, name: str) -> str:
-    """A value of the object in a line, to the letter: JSON that was data stays what it is, its numbers' digits too."""
+def _source_text(line: str, name: str) -> str:
+    """Return the source text of one value of the object, so that JSON data keeps its formatting and all its digits."""
     decode = json.JSONDecoder().raw_decode
 
     def after_blanks(at: int) -> int:
-        """Where the next token begins."""
+        """Return the position of the next token."""
         match = _BLANKS.match(line, at)
         assert match is not None, "there may be none"
         return match.end()

@@ -1,7 +1,7 @@
-"""A tree from elsewhere becomes a new data directory: whole, or not at all.
+"""Creates a new data directory from an imported or restored tree, atomically.
 
-It is built in a hidden directory inside the new one, and moved out when it is complete and was read back. A crash in
-between leaves no data directory that a server would start from. What is there already is never overwritten.
+The data is built in a hidden subdirectory, read back, and then moved into place. A crash in between leaves nothing that
+a server would start from. Existing files are never overwritten.
 """
 
 from __future__ import annotations
@@ -27,21 +27,22 @@ from zkstore.storage.facts import Epochs
 from zkstore.storage.image import Mark
 from zkstore.storage.store import Store
 
-_STAYING: Final = frozenset({"lost+found", "myid", DRAFT})
-"""What may be in the directory before: a file system's own, and the number that its server was given."""
+_ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", DRAFT})
+"""The entries that the target may already contain."""
 
-_ORDER: Final = ("snapshots", "log", "tree", "clean")
-"""In which the parts are moved out, the format file last: with the log alone a server refuses to start, and with the
-tree it has everything."""
+_MOVE_ORDER: Final = ("snapshots", "log", "tree", "clean")
+"""The order in which the parts are moved into place; the format file follows last. With only the log, a server refuses
+to start. Once the tree is there, the data is complete.
+"""
 
 _BATCH_ZNODES: Final = 20_000
 
 _EPOCHS_AHEAD: Final = 1_000
-"""More than there can have been since the tree was the newest: each is another leader."""
+"""How many epochs a restore skips. It is more than the number of elections that can have happened since the backup."""
 
 
 class Landed(NamedTuple):
-    """What is in the new directory."""
+    """A summary of the new data directory."""
 
     zxid: int
     digest: int
@@ -50,9 +51,9 @@ class Landed(NamedTuple):
 
 
 def refuse_unless_empty(root: Path) -> None:
-    """Raise DirectoryUnusableError for a directory in which anything lies that could be lost."""
+    """Raise DirectoryUnusableError if the directory contains anything that could be lost."""
     try:
-        names = sorted({entry.name for entry in root.iterdir()} - _STAYING) if root.exists() else []
+        names = sorted({entry.name for entry in root.iterdir()} - _ALLOWED_NAMES) if root.exists() else []
     except OSError as error:
         raise DirectoryUnusableError(
             f"cannot be used: {error.strerror or error}", where=root, advice="Name a new directory"
@@ -77,40 +78,42 @@ def land(
     expected: int | None = None,
     gives_up_later: bool = False,
 ) -> Landed:
-    """Make `root` the data directory of a server that holds these znodes as of `zxid`, and has stopped in order.
+    """Make `root` the data directory of a cleanly stopped server that holds these znodes at `zxid`.
 
-    `znodes` are (path, record), best in the order of paths. /zookeeper/config loses its data: it names the members of
-    the ensemble that the tree comes from, and the first leader of a new one writes its own there. With `gives_up_later`
-    there may have been later zxids, and clients that have seen them: its servers begin an epoch above all these, so
-    that no zxid is ever given twice, and such clients can come back. Raises StorageError, and what the iterable raises;
-    nothing is left then. `expected` is about how many znodes will come, for the reports to `progress`.
+    `znodes` are (path, record), preferably in path order. `expected` is their approximate number, for progress reports.
+    The data of /zookeeper/config is cleared, because it lists the members of the old ensemble. The first leader of a
+    new ensemble writes its own.
+
+    `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
+    then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
+
+    Raises StorageError, and whatever the iterable raises. A failure leaves nothing behind.
     """
     refuse_unless_empty(root)
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
     was_there = root.exists()
     make_directory(root)
-    draft = root / DRAFT
-    shutil.rmtree(draft, ignore_errors=True)
+    temporary = root / DRAFT
+    shutil.rmtree(temporary, ignore_errors=True)
     is_done = False
     try:
-        landed = _build(draft, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
-        for name in (*_ORDER, "format"):
-            if (draft / name).exists():
-                (draft / name).rename(root / name)
+        landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
+        for name in (*_MOVE_ORDER, "format"):
+            if (temporary / name).exists():
+                (temporary / name).rename(root / name)
                 sync_directory(root)
         is_done = True
         return landed
     except OSError as error:
         raise translated(error, root) from error
     finally:
-        shutil.rmtree(draft, ignore_errors=True)
+        shutil.rmtree(temporary, ignore_errors=True)
         if not is_done and not was_there:
             shutil.rmtree(root, ignore_errors=True)
 
 
 def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
-    """The epochs with which a server goes on after `zxid`. Raises StorageError where no leader could have one any
-    more."""
+    """Return the epochs with which a server continues after `zxid`. Raises StorageError if no epoch is left."""
     current = max(epochs.current, epoch_of(zxid))
     accepted = max(epochs.accepted, current) + (_EPOCHS_AHEAD if gives_up_later else 0)
     if accepted >= limits.EPOCH_MAX:
@@ -132,7 +135,7 @@ def _without_members(znode: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
 
 
 def _build(
-    draft: Path,
+    temporary: Path,
     znodes: Iterable[tuple[bytes, bytes]],
     sessions: dict[int, SessionRecord],
     zxid: int,
@@ -141,7 +144,7 @@ def _build(
     expected: int | None,
     gives_up_later: bool,
 ) -> Landed:
-    store = Store.open(draft)
+    store = Store.open(temporary)
     note = None
     try:
         store.recover()
@@ -160,8 +163,8 @@ def _build(
         incoming.put_for_good(batch)
         digest &= DIGEST_MASK
         if not zxid and digest != Tree.new().digest:
-            zxid = 1  # At 0 each server takes for granted that the others have nothing, as it has.
-        # The checksum stands for the log that is not here: equal trees at equal zxids go on as one.
+            zxid = 1  # At zxid 0, each server assumes that all others have the same empty tree.
+        # There is no log, so derive the CRC from the digest. Equal trees at equal zxids then continue the same chain.
         crc = crc32(digest.to_bytes(8, "big")) if zxid else 0
         incoming.finish(Mark(zxid, digest, crc, restarts_log=True), sessions)
         store.log.set_epochs(epochs)

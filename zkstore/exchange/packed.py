@@ -1,4 +1,4 @@
-"""Files as people keep them: packed by gzip, and text as their editor has saved it."""
+"""Reads and writes files that may be gzipped, and reads text in whatever encoding an editor has saved it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _BYTE_ORDER_MARK: Final = "\ufeff".encode()
 
 @contextmanager
 def opened(file: Path) -> Iterator[io.BufferedReader[Any]]:
-    """The content, unpacked where it is packed. Raises OSError, and DamageError where it cannot be unpacked."""
+    """Open a file, and decompress it if it is gzipped. Raises OSError, and DamageError if that fails."""
     with io.BufferedReader(io.FileIO(file), _READ_BYTES) as plain:
         if not plain.peek().startswith(_GZIP_MAGIC):
             yield plain
@@ -32,12 +32,12 @@ def opened(file: Path) -> Iterator[io.BufferedReader[Any]]:
                 yield io.BufferedReader(cast(io.RawIOBase, content), _READ_BYTES)
         except (gzip.BadGzipFile, EOFError, zlib.error) as error:
             raise DamageError(
-                f"what gzip packed cannot be unpacked ({error})", where=file, advice="Take another copy of it"
+                f"the gzip data cannot be decompressed ({error})", where=file, advice="Take another copy of it"
             ) from error
 
 
 def read_so_far(content: IO[Any]) -> str:
-    """How much of the file below `content` was read, for a report of progress; "" for a pipe."""
+    """Return a progress report on how much of the underlying file has been read, or "" for a pipe."""
     try:
         at = os.lseek(content.fileno(), 0, os.SEEK_CUR)
     except OSError:
@@ -47,18 +47,21 @@ def read_so_far(content: IO[Any]) -> str:
 
 @contextmanager
 def packing(file: BinaryIO, path: Path) -> Iterator[BinaryIO]:
-    """What writes to `file`: packed by gzip if the name `path` promises it. Raises OSError."""
+    """Yield a stream that writes to `file`, through gzip if `path` ends in .gz. Raises OSError."""
     if path.suffix.lower() != ".gz":
         yield file
         return
-    with gzip.GzipFile("", "wb", _LEVEL, file, mtime=0) as content:  # the same tree makes the same file
+    # Without a name and a time, the output is reproducible.
+    with gzip.GzipFile("", "wb", _LEVEL, file, mtime=0) as content:
         yield cast(BinaryIO, content)
 
 
 @contextmanager
 def lines_of(file: Path) -> Iterator[IO[bytes] | IO[str]]:
-    """The lines of a text: bytes where it is UTF-8, for that is quicker. Raises OSError, DamageError and, for a text in
-    another encoding, UnicodeError."""
+    """Open a text file to read its lines. UTF-8 is yielded as a binary stream, which is faster.
+
+    Raises OSError, DamageError and, for other encodings, UnicodeError.
+    """
     with opened(file) as content:
         begin = content.peek()
         encoding = decoding.encoding_of(begin[: len(begin) // 2 * 2])

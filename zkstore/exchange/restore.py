@@ -1,6 +1,6 @@
-"""A new data directory from a source: its tree as of some moment, or what is still right in a damaged one.
+"""Creates a new data directory from a source: its tree at some zxid, or whatever is intact in a damaged one.
 
-The source is only read.
+The source is never modified.
 """
 
 from __future__ import annotations
@@ -23,12 +23,10 @@ from zkstore.storage.facts import Epochs
 def restore(
     source: Source, root: Path, zxid: int | None = None, progress: Callable[[str], None] = lambda _: None
 ) -> Landed:
-    """Make `root`, which must be empty, hold the tree as it was at `zxid`, or last.
+    """Restore the tree at `zxid`, or the newest tree, into `root`, which must be empty.
 
-    However old the tree is, clients that have seen later ones can come back.
-
-    Raises DirectoryUnusableError, DamageError where the source is not sound, and StorageError where it does not reach
-    to that zxid. Nothing is left then.
+    Clients that have seen later zxids can still reconnect. Raises DirectoryUnusableError, DamageError if the source is
+    damaged, and StorageError if it does not cover `zxid`. A failure leaves nothing behind.
     """
     new_directory.refuse_unless_empty(root)
     view = source.view(zxid)
@@ -41,27 +39,27 @@ def restore(
 
 
 class Repaired(NamedTuple):
-    """What was saved, and what was not."""
+    """The result of a repair: what was salvaged, and what was lost."""
 
     landed: Landed
     left_out: LeftOut
 
 
 def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda _: None) -> Repaired:
-    """Make `root`, which must be empty, hold the newest tree of the source that is provably right.
+    """Restore the newest verifiable tree of the source into `root`, which must be empty.
 
-    Raises DirectoryUnusableError, and StorageError where no tree is sound; nothing is left then.
+    Raises DirectoryUnusableError, and StorageError if no tree is intact. A failure leaves nothing behind.
     """
     new_directory.refuse_unless_empty(root)
     for view in salvaging.views(source):
         try:
             landed = _land(source, view, root, progress)
         except DamageError as error:
-            progress(f"the tree at {view.zxid:#x} is not sound: {error}")
+            progress(f"the tree at {view.zxid:#x} is damaged: {error}")
             continue
         return Repaired(landed, salvaging.left_out(source, landed.zxid))
     raise StorageError(
-        "no tree in here is sound, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
+        "no tree in here is intact, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
         where=source.facts.path,
         advice="Restore a backup (`zkstore restore`). In an ensemble, start this server with an empty directory"
         " instead: the others send it everything",

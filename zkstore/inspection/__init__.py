@@ -1,5 +1,6 @@
-"""Reading a data directory, a snapshot or a backup without changing it, as of any moment that it still holds.
+"""Read-only access to a data directory, a snapshot or a backup, at any zxid that it still covers.
 
-Read in this order: `source`, the way in; `protocols`, which `images`, `logs` and `backup_file` implement; `overlay` and
-`view`, the tree as of one zxid. The other files each answer one kind of question from these.
+Start with `source`, the entry point. Then read `protocols`, which `stored_image`, `stored_log` and `backup_file`
+implement, and `overlay` and `view`, which provide the tree at one zxid. Each of the other modules implements one kind
+of query on top of these.
 """

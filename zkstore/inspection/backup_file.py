@@ -1,6 +1,6 @@
-"""A backup, opened for looking: an image or two of the tree, and with them the log between, if it was put in.
+"""Reads a backup file, which holds one tree image, or two images and the log between them.
 
-Blocks are read one at a time and each is checked, so memory does not grow with the file.
+Blocks are read and verified one at a time, so memory does not grow with the file.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 MAGIC: Final = backup_format.NAME
-"""What every backup begins with, of whatever format version."""
+"""The first bytes of every backup, whatever its format version."""
 
 _FIRST: Final = itemgetter(0)
 
 
 def of_backup(path: Path) -> tuple[SourceFacts, list[tuple[int, Opener]], LogPart | None]:
-    """What is in a backup; see `directory_facts`. Raises DamageError, FormatTooNewError and StorageError."""
+    """Open a backup, and return its info, images and log. Raises DamageError, FormatTooNewError and StorageError."""
     with _open(path) as file:
         index = backup_format.read_index(file, path)
         version = backup_format.format_of(file)
@@ -48,7 +48,7 @@ def of_backup(path: Path) -> tuple[SourceFacts, list[tuple[int, Opener]], LogPar
 
 
 class BackupImage:
-    """An `Image` that is read from a backup file."""
+    """A `TreeImage` that is read from a backup file."""
 
     def __init__(self, path: Path, place: ImagePlace) -> None:
         self._path = path
@@ -107,7 +107,7 @@ class BackupImage:
 
 
 class BackupLog:
-    """A `LogPart` that is read from a backup file."""
+    """A `SegmentLog` that is read from a backup file."""
 
     def __init__(self, path: Path, index: Index, place: LogPlace) -> None:
         self._path = path
@@ -148,7 +148,7 @@ class BackupLog:
         self._file.close()
 
     def _block(self, at: int) -> list[Segment]:
-        if at != self._read_at:  # a backward reader asks for one segment after the other
+        if at != self._read_at:  # Cache one block, because a backward reader asks for each segment separately.
             content = backup_format.read(self._file, at, SEGMENTS, self._path)
             self._read, self._read_at = [segments_.decode(data) for data in content], at
         return self._read
@@ -189,7 +189,7 @@ def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> Sou
         facts.start, facts.has_segments = log.start, bool(index.log.blocks)
         facts.log_used_bytes = facts.log_file_bytes = sizes[-1] if facts.has_segments else 0
         facts.first_time_ms, facts.last_time_ms = index.log.first_time_ms, index.log.last_time_ms
-        if log.end.zxid > newest.zxid:  # the last segment goes on after the moment that the backup is of
+        if log.end.zxid > newest.zxid:  # The last segment extends past the backup's zxid.
             facts.last_time_ms = time_ms_at(log, newest.zxid)
     facts.reach = [Reach(facts.start.zxid, facts.end.zxid)]
     facts.total_bytes = size
@@ -197,7 +197,7 @@ def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> Sou
 
 
 def _sizes(index: Index, size: int) -> list[int]:
-    """How many bytes of the file each image takes, and after them the log; whichever lies last has the index, too."""
+    """Return the bytes that each image uses in the file, and then the log's. The last part includes the index."""
     begins = [image.blocks[0][1] for image in index.images]
     if index.log is not None and index.log.blocks:
         begins.append(index.log.blocks[0][1])

@@ -1,15 +1,17 @@
-"""How a backup lies in its file.
+r"""The file format of a backup.
 
-    magic      "zkstore backup 2\\n"; 3 where a znode's sequence numbers have passed 2147483647
+    magic      "zkstore backup 2\n"; version 3 if a znode's sequence numbers have passed 2147483647
     blocks     kind 1 byte, length 4, CRC-32 of kind and content 4, content: msgpack, compressed with zlib
-    end        where the index block begins 8, CRC-32 of these 4, "zkstore end\\n"
+    end        offset of the index block 8, CRC-32 of that offset 4, "zkstore end\n"
 
-    ZNODES     [[path, record], ...] in the order of paths, over all blocks of an image
-    SEGMENTS   [segment, ...] byte for byte, oldest first
-    INDEX      all there is to know without reading the others, and where they begin: see `Index`
+There are three kinds of block:
 
-All integers are big-endian. A file is written from front to back, so it may be a pipe; only the 3 is put in at last,
-where that can be. It is read from its end, so one that was cut off is noticed before anything in it is believed.
+    ZNODES     [[path, record], ...], sorted by path across all blocks of a tree image
+    SEGMENTS   [segment, ...], byte for byte, oldest first
+    INDEX      the backup's metadata and the offsets of the other blocks; see `Index`
+
+All integers are big-endian. The file is written sequentially, so it may be a pipe. Only version 3 is patched in at the
+end, if the file is seekable. A reader starts at the end, so it detects a truncated file before it uses any data.
 """
 
 from __future__ import annotations
@@ -37,16 +39,16 @@ SEGMENTS: Final = 2
 INDEX: Final = 3
 
 BLOCK_BYTES: Final = 1 << 20
-"""The approximate size of a block before compression: what is read, checked and held at a time."""
+"""The approximate size of a block before compression. A reader holds one block in memory at a time."""
 
 _HEAD: Final = Struct(">BII")
 _TAIL: Final = Struct(">QI")
 _CONTENT_BYTES_MAX: Final = 1 << 30
-_LEVEL: Final = 1  # a third of the time of zlib's own choice, for some percent more bytes
+_LEVEL: Final = 1  # much faster than zlib's default, for a few percent more bytes
 
 
 class ImagePlace(NamedTuple):
-    """One image: what it is of, its sessions, and the blocks that hold its znodes as (first path, where)."""
+    """The index entry of a tree image: its mark, counts and sessions, and its blocks as (first path, offset)."""
 
     zxid: int
     digest: int
@@ -59,7 +61,7 @@ class ImagePlace(NamedTuple):
 
 
 class LogPlace(NamedTuple):
-    """The log: what its first segment continues, its end, and its blocks as (first zxid, where)."""
+    """The index entry of the log: the start and end of its chain, and its blocks as (first zxid, offset)."""
 
     start: tuple[int, int]
     end: tuple[int, int]
@@ -69,10 +71,10 @@ class LogPlace(NamedTuple):
 
 
 class Index(NamedTuple):
-    """What is in a backup. `log` is None where it has no history.
+    """The table of contents of a backup. `log` is None if the backup has no history.
 
-    Up to `committed_zxid` it was known to be committed. What comes after that, a member of an ensemble had written, and
-    the ensemble may have given it up.
+    Txns up to `committed_zxid` were known to be committed. Later ones had been logged by an ensemble member, but the
+    ensemble may have discarded them.
     """
 
     made_ms: int
@@ -86,19 +88,19 @@ class Index(NamedTuple):
 
 
 def pack(kind: int, content: Any) -> bytes:
-    """A block of the file: its head, and the content compressed."""
+    """Return a block: its header, followed by the compressed content."""
     packed = compress(msgpack.packb(content), _LEVEL)
     return _HEAD.pack(kind, len(packed), crc32(packed, crc32(bytes((kind,))))) + packed
 
 
 def pack_end(index_at: int) -> bytes:
-    """The file's last bytes."""
+    """Return the file's trailer."""
     place = index_at.to_bytes(8, "big")
     return _TAIL.pack(index_at, crc32(place)) + END
 
 
 def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
-    """The content of the block of that kind which begins at `at`. Raises DamageError."""
+    """Return the content of the block at offset `at`, which must be of this kind. Raises DamageError."""
     file.seek(at)
     head = file.read(_HEAD.size)
     if len(head) < _HEAD.size:
@@ -108,7 +110,7 @@ def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
         raise _damage(f"there is no block of kind {kind} at byte {at}", where)
     packed = file.read(length)
     if crc32(packed, crc32(bytes((kind,)))) != crc:
-        raise _damage(f"the checksum of the block at byte {at} does not fit its content", where)
+        raise _damage(f"the checksum of the block at byte {at} does not match its content", where)
     try:
         return msgpack.unpackb(decompress(packed), use_list=False, strict_map_key=False)
     except (ValueError, ZlibError) as error:
@@ -119,7 +121,7 @@ def read_index(file: BinaryIO, where: Path) -> Index:
     """Read the index from the end of the file. Raises DamageError and FormatTooNewError."""
     first = file.read(len(MAGIC))
     if not first.startswith(NAME):
-        raise _damage("this is no backup", where)
+        raise _damage("this is not a backup", where)
     version = first[len(NAME) :].decode("ascii", "replace").removesuffix("\n")
     if first not in (MAGIC, MAGIC_OF_OVERFLOWED):
         raise FormatTooNewError(
@@ -132,7 +134,7 @@ def read_index(file: BinaryIO, where: Path) -> Index:
     file.seek(max(size - tail_bytes, 0))
     tail = file.read(tail_bytes)
     if len(tail) < tail_bytes or not tail.endswith(END):
-        raise _damage(f"the backup was cut off: its {size:,} bytes end before its end", where)
+        raise _damage(f"the backup was cut off: its {size:,} bytes lack the end marker", where)
     at, crc = _TAIL.unpack_from(tail)
     if crc32(tail[:8]) != crc:
         raise _damage("the last bytes of the backup are damaged", where)
@@ -144,7 +146,7 @@ def read_index(file: BinaryIO, where: Path) -> Index:
 
 
 def format_of(file: BinaryIO) -> int:
-    """The format of a backup that `read_index` has read."""
+    """Return the format version of a backup that `read_index` has accepted."""
     file.seek(0)
     return FORMAT_VERSION if file.read(len(MAGIC)) == MAGIC_OF_OVERFLOWED else _WITHOUT_OVERFLOWS
 

@@ -1,9 +1,11 @@
-"""Verification: check everything on disk, and list what does not fit.
+"""Verifies all data on disk, and lists the problems that it finds.
 
-`check` needs no server, and works beside a running one; `verify` locks the data directory. Both check the structure of
-each LMDB file, the snapshots' checksums, each image's znodes (their digest, and the invariants of a tree), the CRC and
-the chain of all segments with every txn in them, and whether the log leads from each image to the next one: each digest
-on the way, and the one at its end.
+`check` works with or without a running server, while `verify` locks the data directory. Both check:
+
+- the structure of each LMDB file, and the snapshots' checksums;
+- the digest and the tree invariants of each tree image;
+- the CRC and the chain of all segments, and that each txn can be decoded;
+- that replaying the log leads from each image to the next, with matching digests along the way.
 """
 
 from __future__ import annotations
@@ -33,18 +35,19 @@ from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.snapshots import Snapshot
 from zkstore.wire import segment as segments_
 
-_TOLD_EVERY_BITS: Final = 18  # a report for each 256 KiB of the log
+_PROGRESS_INTERVAL_BITS: Final = 18  # Report progress once per 256 KiB of the log.
 _FINDINGS_MAX: Final = 1000
-_LAST_ZXID: Final = (1 << 63) - 1  # Where the newest segments are damaged, the facts end before them.
+# Read past the known end of the log, which is too early if the newest segments are damaged.
+_LAST_ZXID: Final = (1 << 63) - 1
 
 
 class Finding(NamedTuple):
-    """One thing that is not as it should be.
+    """One problem that was found.
 
     Attributes:
         where: the file or directory.
-        zxid: the first one that cannot be trusted, where known.
-        message: a sentence; it names the place, too.
+        zxid: the first untrusted zxid, if it is known.
+        message: a description that also names the location.
     """
 
     where: str
@@ -53,9 +56,10 @@ class Finding(NamedTuple):
 
 
 class Checked(NamedTuple):
-    """What was looked at and what was found; `findings` is empty where all is well.
+    """How much was checked, and the problems found. `findings` is empty if the data is intact.
 
-    Of the segments, `awaiting` are in the journal still: there was no orderly stop. That is no damage.
+    `awaiting` counts the segments that are only in the journal, because there was no clean shutdown. That is not
+    damage.
     """
 
     files: int
@@ -70,10 +74,10 @@ class Checked(NamedTuple):
 def verify(
     root: Path, *, log_directory: Path | None = None, progress: Callable[[str], None] = lambda _: None
 ) -> Checked:
-    """Check a data directory that no server is using, and have LMDB walk its files in a process of its own; or a backup
-    or a snapshot, which never change.
+    """Check a backup, a snapshot, or a data directory that no server is using.
 
-    Raises DirectoryInUseError, DirectoryUnusableError and FormatTooNewError.
+    For a data directory, this also has LMDB walk the files in a child process. Raises DirectoryInUseError,
+    DirectoryUnusableError and FormatTooNewError.
     """
     kind, root = recognise(root, backup_file.MAGIC, log_directory)
     if kind is not SourceKind.DIRECTORY:
@@ -103,7 +107,7 @@ def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[st
 
 
 def check(source: Source, progress: Callable[[str], None]) -> Checked:
-    """Check everything. Raises nothing for damage."""
+    """Check an open source. Damage is reported in the result, not raised."""
     return _Check(source, progress).run()
 
 
@@ -121,25 +125,25 @@ class _Check:
     def run(self) -> Checked:
         facts = self._source.facts
         for trouble in facts.troubles:
-            self._say(trouble)
+            self._add_message(trouble)
         images = [image for image in (*facts.snapshots, facts.checkpoint) if image is not None]
         is_begun = facts.log_path is not None and bool(facts.start.zxid or images)
         if is_begun and facts.checkpoint is None and not facts.unfinished:
-            self._say("there is no checkpoint", facts.path)
+            self._add_message("there is no checkpoint", facts.path)
         for image in images:
-            self._structure(image.path / "data.mdb")
+            self._check_structure(image.path / "data.mdb")
         if facts.log_path is not None:
-            self._structure(facts.log_path / "data.mdb")
-        images = [image for image in images if self._is_as_written(image)]
-        self._log()
+            self._check_structure(facts.log_path / "data.mdb")
+        images = [image for image in images if self._has_valid_checksum(image)]
+        self._check_log()
         self._znodes_expected = sum(image.znodes for image in {each.zxid: each for each in images}.values())
         for image in sorted(images, key=lambda each: each.zxid):
-            self._image(image)
-        self._lead(images)
+            self._check_image(image)
+        self._check_replay(images)
         if facts.clean is not None and facts.clean.zxid > facts.end.zxid:
-            self._say(
-                f"the server stopped in order at {facts.clean.zxid:#x}, but its data ends at {facts.end.zxid:#x}: files"
-                " were lost or exchanged",
+            self._add_message(
+                f"the server shut down cleanly at {facts.clean.zxid:#x}, but its data ends at {facts.end.zxid:#x}:"
+                " files were lost or replaced",
                 facts.path,
             )
         for error in self._source.damage:
@@ -154,7 +158,7 @@ class _Check:
             list(self._findings.values())[:_FINDINGS_MAX],
         )
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _add(self, error: StorageError, where: Path) -> None:
         """Add a finding. It replaces an earlier one with the same message that lacks its zxid."""
@@ -163,13 +167,13 @@ class _Check:
         if known is None or known.zxid is None:
             self._findings[finding.message] = finding
 
-    def _say(self, message: str, where: Path | None = None, zxid: int | None = None) -> None:
-        """A sentence that names its place, or begins with `where`."""
+    def _add_message(self, message: str, where: Path | None = None, zxid: int | None = None) -> None:
+        """Add a finding from a message. Pass `where` unless the message already names the location."""
         text = message if where is None else f"{where}: {message}"
         self._findings.setdefault(text, Finding(str(where or self._source.facts.path), zxid, text))
 
-    def _structure(self, file: Path) -> None:
-        """A file that a server writes may change under the look: then it counts only if nothing was written."""
+    def _check_structure(self, file: Path) -> None:
+        """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check."""
         if not file.exists():
             return
         self._files += 1
@@ -183,9 +187,9 @@ class _Check:
                     self._add(error, file)
                     return
 
-    def _is_as_written(self, image: ImageFacts) -> bool:
-        """Whether a snapshot has its checksum; else nothing of it is worth a look. Other images have none."""
-        if image.kind != "snapshot" or not image.path.is_dir():  # a backup has checksums of its own
+    def _has_valid_checksum(self, image: ImageFacts) -> bool:
+        """Verify a snapshot's checksum, and return whether it is worth checking further. Other images always pass."""
+        if image.kind != "snapshot" or not image.path.is_dir():  # A backup has its own checksums.
             return True
         try:
             snapshots.check(Snapshot(image.zxid, image.path))
@@ -195,7 +199,7 @@ class _Check:
             return False
         return True
 
-    def _log(self) -> None:
+    def _check_log(self) -> None:
         """Check the CRCs and the chain, and that each txn can be read."""
         facts, size = self._source.facts, 0
         for segment in self._source.segments(facts.start.zxid, _LAST_ZXID):
@@ -205,14 +209,14 @@ class _Check:
             except DamageError as error:
                 self._add(error, self._log_path)
             before, size = size, size + len(segment.data)
-            if before >> _TOLD_EVERY_BITS != size >> _TOLD_EVERY_BITS:
+            if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
                 self._progress(f"step 1/3: {so_far(size >> 10, facts.log_used_bytes >> 10)} KiB of the log checked")
 
     def _count_znodes(self, more: int) -> None:
         self._znodes_seen += more
         self._progress(f"step 2/3: {so_far(self._znodes_seen, self._znodes_expected)} znodes checked")
 
-    def _image(self, image: ImageFacts) -> None:
+    def _check_image(self, image: ImageFacts) -> None:
         """Check an image's znodes, and their digest."""
         self._images += 1
         damage, checkpoint = self._source.damage, self._source.facts.checkpoint
@@ -220,17 +224,20 @@ class _Check:
         try:
             view = self._source.view(image.zxid)
             if checkpoint is not None and view.base.name == checkpoint.kind:
-                place = checkpoint.path  # it is read in place of a snapshot of the same zxid, which has its checksum
+                # The checkpoint is read instead of a snapshot of the same zxid, whose checksum is valid.
+                place = checkpoint.path
             if view.base.mark.zxid == image.zxid and not view.overlay.records:
-                self._znodes += _check_znodes(view, lambda message: self._say(message, place), self._count_znodes)
+                self._znodes += _check_znodes(
+                    view, lambda message: self._add_message(message, place), self._count_znodes
+                )
         except StorageError as error:
             self._add(error, place)
         for each in damage[known:]:
             self._add(each, place)
         del damage[known:]
 
-    def _lead(self, images: list[ImageFacts]) -> None:
-        """The log's way from each image to the next one, and to the end."""
+    def _check_replay(self, images: list[ImageFacts]) -> None:
+        """Replay the log from each image to the next one, and to its end, and compare the digests."""
         facts = self._source.facts
         if not facts.has_segments:
             return
@@ -238,23 +245,25 @@ class _Check:
         expected = {image.zxid: (image.digest, f"the image of {image.zxid:#x}") for image in images}
         begins = {image.zxid for image in images} | ({0} if facts.start.zxid == 0 else set())
         if not begins:
-            self._say(
-                f"the log begins after {facts.start.zxid:#x} and there is no sound image of the tree before",
+            self._add_message(
+                f"the log begins after {facts.start.zxid:#x} and there is no intact image of the tree before",
                 self._log_path,
             )
             return
         if facts.clean is not None:
-            expected.setdefault(facts.clean.zxid, (facts.clean.digest, "the note of an orderly stop"))
+            expected.setdefault(facts.clean.zxid, (facts.clean.digest, "the clean-shutdown marker"))
         for image in images:
             if image.zxid == facts.end.zxid and facts.end.crc not in (0, image.crc):
-                self._say(f"the log ends with another segment than the image of {image.zxid:#x}", self._log_path)
+                self._add_message(
+                    f"the log ends with another segment than the image of {image.zxid:#x}", self._log_path
+                )
         stretches = list(pairwise(sorted(begins | {facts.end.zxid})))
         for done, (begin, end) in enumerate(stretches):
             self._progress(f"step 3/3: {so_far(done, len(stretches))} stretches of the log replayed")
             try:
                 arrived = self._source.lead(begin, end)
             except MovedOnError:
-                continue  # a server has just replaced the image
+                continue  # A running server has just replaced the image.
             except StorageError as error:
                 self._add(error, self._log_path)
                 continue
@@ -262,7 +271,7 @@ class _Check:
                 self._add(arrived.damage, self._log_path)
             elif end in expected and expected[end][0] != arrived.digest:
                 digest, name = expected[end]
-                self._say(
+                self._add_message(
                     f"the log arrives at {end:#x} with digest {arrived.digest:016x}; {name} has {digest:016x}",
                     self._log_path,
                     end,
@@ -275,8 +284,8 @@ def _finding(error: StorageError, where: Path) -> Finding:
 
 
 def _check_znodes(view: View, add: Callable[[str], None], progress: Counting) -> int:
-    """The invariants of a tree; returns the number of its znodes."""
-    missing: dict[bytes, int] = {}  # of a znode, the children that its Stat counts and that did not come yet
+    """Check the tree's invariants, and return the number of znodes."""
+    missing: dict[bytes, int] = {}  # path -> the children that its Stat counts, but that have not been seen yet
     count = 0
     sessions = view.sessions
     for rows in view.slices():
@@ -298,8 +307,8 @@ def _check_znodes(view: View, add: Callable[[str], None], progress: Counting) ->
             if extras is not None and not extras.acl:
                 add(f"{text_of(path)!r} has an empty ACL")
             if path != ROOT:
-                _less(missing, parent_of(path), 1)
-            _less(missing, path, -stat.num_children)
+                _subtract(missing, parent_of(path), 1)
+            _subtract(missing, path, -stat.num_children)
         count += len(rows)
         progress(len(rows))
     for path, number in list(missing.items())[:_FINDINGS_MAX]:
@@ -310,7 +319,7 @@ def _check_znodes(view: View, add: Callable[[str], None], progress: Counting) ->
     return count
 
 
-def _less(missing: dict[bytes, int], path: bytes, count: int) -> None:
+def _subtract(missing: dict[bytes, int], path: bytes, count: int) -> None:
     if count:
         left = missing.get(path, 0) - count
         if left:

@@ -1,6 +1,6 @@
-"""Two trees compared: merged in the order of their paths, a slice at a time, so memory does not grow with them.
+"""Compares two trees by merging them in path order, one slice at a time, so memory does not grow with their size.
 
-What is equal is skipped as whole lists of records, which is quick between two moments of one history.
+Equal slices are skipped with one list comparison, which makes two versions of the same tree fast to compare.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from zkstore.model.acl import Acl
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
 from zkstore.storage.lmdb_file.page_file import Rows
 
-_OWNER: Final = slice(-OWNER_FROM_END, 8 - OWNER_FROM_END)  # in a record without extras
+_OWNER: Final = slice(-OWNER_FROM_END, 8 - OWNER_FROM_END)  # the position of ephemeral_owner in a record without extras
 
 
 class Aspect(Enum):
-    """In what two records differ."""
+    """A way in which two records can differ."""
 
     DATA = "data"
     ACL = "acl"
@@ -29,7 +29,7 @@ class Aspect(Enum):
 
 
 class ZnodeDifference(NamedTuple):
-    """A znode that is not the same in both trees; None where it is not there."""
+    """A znode that differs between the trees. A record is None if the znode does not exist in that tree."""
 
     path: bytes
     before: bytes | None
@@ -46,10 +46,10 @@ def differences(
     has_kinds: bool = True,
     has_digests: bool = True,
 ) -> Iterator[ZnodeDifference]:
-    """What differs between two trees, given as slices of (path, record) in the order of paths.
+    """Yield the differences between two trees, each given as slices of (path, record) in path order.
 
-    Stats and ephemeral znodes count only where asked; kinds (container, TTL) and the digests in ACLs not where a side
-    does not tell them.
+    Stats and ephemeral znodes are compared only on request. Turn off `has_kinds` (container, TTL) or `has_digests` (the
+    hashes in ACLs) if one side does not provide that information.
     """
     for path, old, new in _unequal(iter(before), iter(after)):
         if old and new and not has_stats and _differ_in_stat_alone(old, new):
@@ -67,12 +67,12 @@ def differences(
 
 
 def owner_of(record: bytes) -> int:
-    """Its stored owner: a session, or what marks a container or a TTL."""
+    """Return a record's stored owner: a session id, or the value that marks a container or a TTL."""
     extras = records_.extras_of(record)
     return records_.stat_of(record).ephemeral_owner if extras is None else extras.owner
 
 
-# --- inside -------------------------------------------------------------------------------------------
+# --- internals ----------------------------------------------------------------------------------------
 
 
 def _unequal(before: Iterator[Rows], after: Iterator[Rows]) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
@@ -93,12 +93,15 @@ def _unequal(before: Iterator[Rows], after: Iterator[Rows]) -> Iterator[tuple[by
 
 
 def _after(rows: Rows, path: bytes) -> int:
-    """How many rows lie at or before a path."""
+    """Return how many rows sort at or before `path`."""
     return bisect_right(rows, path, key=lambda row: row[0])
 
 
 def _differ_in_stat_alone(old: bytes, new: bytes) -> bool:
-    """A quick yes for ordinary znodes, for two directories that were filled apart: there every record is unequal."""
+    """Return True if two plain znodes differ at most in their Stats.
+
+    This is the fast path for trees that were filled independently, in which every record differs.
+    """
     return old[:-STAT_BYTES] == new[:-STAT_BYTES] and old[_OWNER] == new[_OWNER] and records_.image_end(old) == len(old)
 
 

@@ -1,4 +1,4 @@
-"""What a source has: each part looked at by itself, so that one that is damaged does not hide the others."""
+"""Collects the `SourceInfo` of a data directory. Each part is opened separately, so damage does not hide the rest."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _ATTEMPTS: Final = 100
 
 
 def of_image(path: Path) -> Gathered:
-    """One checkpoint or snapshot, all by itself. Raises StorageError where it cannot be read."""
+    """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
     kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
     image_facts = _image_facts(path, kind)
     facts = SourceFacts(path, kind, formats={"image": image_facts.format_version})
@@ -44,7 +44,7 @@ def of_image(path: Path) -> Gathered:
 
 
 def of_directory(path: Path, log_directory: Path | None) -> Gathered:
-    """A data directory. Raises FormatTooNewError, and StorageError where nothing in it can be read."""
+    """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     layout = directory_.locate(path, log_directory)
     facts = SourceFacts(path, "data directory")
     troubles = facts.troubles
@@ -59,12 +59,12 @@ def of_directory(path: Path, log_directory: Path | None) -> Gathered:
     except StorageError as error:
         troubles.append(str(error))
     images = _images(layout, facts)
-    log = _open_log(layout, facts)  # after the images, so that a running server's log ends after all of them
-    if facts.unfinished and (log is None or log.start.zxid or images):  # else it is a server's first checkpoint
+    log = _open_log(layout, facts)  # Open the log last, so that a running server's log covers all the images.
+    if facts.unfinished and (log is None or log.start.zxid or images):  # A server's first checkpoint may be unfinished.
         troubles.append(facts.unfinished)
     if log is None and not images:
         raise DamageError(". ".join(["nothing in this data directory can be read", *troubles]), where=path)
-    _read_notes(layout, facts)
+    _read_markers(layout, facts)
     if log is not None:
         if facts.store_id and log.store_id is not None and log.store_id.hex() != facts.store_id:
             troubles.append(f"{layout.log}: this log belongs to another data directory")
@@ -74,7 +74,7 @@ def of_directory(path: Path, log_directory: Path | None) -> Gathered:
 
 
 def time_text(time_ms: int) -> str:
-    """A time in this machine's zone, with its offset: 2026-03-01 14:00:05+01:00."""
+    """Format a time in the local zone, with its offset: 2026-03-01 14:00:05+01:00."""
     try:
         return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", "seconds")
     except (ValueError, OverflowError, OSError):
@@ -82,7 +82,7 @@ def time_text(time_ms: int) -> str:
 
 
 def time_ms_at(log: LogPart, zxid: int) -> int | None:
-    """When a txn was proposed; None where the log does not hold it, or cannot tell."""
+    """Return when a txn was proposed, or None if the log does not have it or cannot be read there."""
     try:
         segment = log.holding(zxid)
         if segment is None or segment.last_zxid < zxid:
@@ -125,7 +125,7 @@ def _images(layout: DataDirectory, facts: SourceFacts) -> list[tuple[int, Opener
     images: list[tuple[int, Opener]] = []
     checkpoint = layout.tree
     if not checkpoint.exists() and (layout.root / f".{checkpoint.name}.doomed").exists():
-        checkpoint = layout.incoming  # a crash came between the two steps of replacing it
+        checkpoint = layout.incoming  # A crash interrupted `Checkpoint.replace_by` between its two renames.
     places = [(checkpoint, "checkpoint")] if (checkpoint / "data.mdb").exists() else []
     with suppress(OSError):
         places += [(snapshot.path, "snapshot") for snapshot in Snapshots(layout.snapshots).all()]
@@ -138,7 +138,7 @@ def _images(layout: DataDirectory, facts: SourceFacts) -> list[tuple[int, Opener
             facts.unfinished = str(error)
             continue
         except StorageError as error:
-            if place.exists():  # else a running server has just purged it
+            if place.exists():  # Otherwise a running server has just purged it.
                 facts.troubles.append(str(error))
             continue
         if kind == "checkpoint":
@@ -184,7 +184,7 @@ def _opened(path: Path, kind: str) -> StoredImage:
 
 def _opener(path: Path, kind: str) -> Opener:
     def opened() -> Image:
-        """Raises MovedOnError where it has gone since it was found, StorageError where it cannot be read."""
+        """Open the image. Raises MovedOnError if it has been removed, and StorageError if it is unreadable."""
         try:
             return _opened(path, kind)
         except StorageError as error:
@@ -196,7 +196,7 @@ def _opener(path: Path, kind: str) -> Opener:
 
 
 def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: SourceFacts) -> StoredLog | None:
-    """No log where the checkpoint came from elsewhere and was just put in place: what else is here is not its past."""
+    """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
     checkpoint = facts.checkpoint
     if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc):
         return log
@@ -206,8 +206,8 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: S
         return log
     log.close()
     facts.troubles.append(
-        f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots are of what was here before,"
-        " and go with the next start"
+        f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
+        " and are removed at the next start"
     )
     images[:] = [(at, opener) for at, opener in images if at == checkpoint.zxid][:1]
     facts.start = facts.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
@@ -218,7 +218,7 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: S
 def _measure(
     layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], facts: SourceFacts
 ) -> None:
-    """How far back history reaches, and how much it is."""
+    """Fill in how far back the history reaches, and its size."""
     newest = max(images, key=lambda image: image[0], default=(0, None))[0]
     if log is None:
         if facts.end.zxid < newest:
@@ -243,9 +243,11 @@ def _measure(
 
 
 def _committed_zxid(log: StoredLog) -> int:
-    """The digest that the newest segment names is of a tree that was committed when that segment was proposed. All is
-    committed that a server alone has written, and what an observer of Apache's has from a leader whose ensemble is in
-    step."""
+    """Return the newest zxid that is known to be committed.
+
+    Normally that is the zxid of the digest in the newest segment. Everything is committed on a standalone server, and
+    on an observer of an Apache leader whose ensemble is in sync.
+    """
     if log.settled_epoch and log.settled_epoch == log.epochs.accepted:
         return log.end.zxid
     try:
@@ -261,7 +263,7 @@ def _first_time_ms(log: StoredLog) -> int | None:
     return None if segment is None else time_ms_at(log, segment.first_zxid)
 
 
-def _read_notes(layout: DataDirectory, facts: SourceFacts) -> None:
+def _read_markers(layout: DataDirectory, facts: SourceFacts) -> None:
     try:
         facts.clean = read_clean_note(layout.clean)
     except DamageError as error:

@@ -1,4 +1,4 @@
-"""What is known of a source before its znodes or txns are read."""
+"""The summary of a source that is available without reading its znodes or txns."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _BEGINNING: Final = SegmentEnd(0, 0)
 
 
 class ImageFacts(NamedTuple):
-    """A checkpoint or snapshot. `data_bytes` and `ephemerals` are None where only reading all of it tells."""
+    """A summary of a checkpoint or snapshot. `data_bytes` and `ephemerals` are None if the image has no counts."""
 
     kind: str
     path: Path
@@ -29,7 +29,7 @@ class ImageFacts(NamedTuple):
 
 
 class Reach(NamedTuple):
-    """Zxids at which the tree can be seen, both included."""
+    """An inclusive range of zxids at which the tree can be read."""
 
     first_zxid: int
     last_zxid: int
@@ -37,32 +37,32 @@ class Reach(NamedTuple):
 
 @dataclass(slots=True)
 class SourceFacts:
-    """What there is.
+    """A summary of a data directory, a checkpoint, a snapshot or a backup.
 
     Attributes:
-        path: what was opened.
+        path: the path that was opened.
         kind: "data directory", "checkpoint", "snapshot" or "backup".
-        log_path: of the log's directory; None where there is no log.
-        formats: format version by what has it.
-        store_id, ensemble_id: hex; "" where there is none.
-        start, end: of the log; of the one image where there is no log.
-        checkpoint: None where there is none, or it cannot be read.
+        log_path: the log's directory, or None if there is no log.
+        formats: the format version of each part, by name.
+        store_id, ensemble_id: in hex, or "" if there is none.
+        start, end: the ends of the log. Without a log, both are the position of the newest image.
+        checkpoint: None if it is missing or unreadable.
         snapshots: oldest first.
-        reach: where the tree can be seen, oldest first.
-        clean: the note of an orderly stop.
-        holder: the process that has locked the directory, most likely a server; "" if there is none.
-        committed_zxid: up to there the log is known to be committed; what comes after it, a member of an ensemble has
-            written, but a quorum may not have.
-        first_time_ms, last_time_ms: of the log's first and last txn.
-        has_segments: whether there is anything in the log.
-        log_used_bytes, log_file_bytes, total_bytes: how much it is; used is without what waits for reuse.
-        awaiting: how many segments are in the journal still.
-        made_ms: when a backup was made; None of anything else.
-        unfinished: what is said of a checkpoint that was begun and not finished; "" where there is none.
-        history_bytes_max: the disk budget of history that its server had last; None where that is not noted.
-        forgotten: of which znodes versions were taken out of the history, by whom and when; oldest first.
-        pasts: data directories with what was here before a gap, oldest first.
-        troubles: sentences about what is damaged or missing.
+        reach: the zxid ranges in which the tree can be read, oldest first.
+        clean: the clean-shutdown marker, or None.
+        holder: the process that has locked the directory, most likely a server, or "".
+        committed_zxid: the log is known to be committed up to this zxid. An ensemble member may have logged later
+            txns that no quorum has.
+        first_time_ms, last_time_ms: the times of the log's first and last txn.
+        has_segments: whether the log contains anything.
+        log_used_bytes, log_file_bytes, total_bytes: disk usage. `log_used_bytes` excludes free pages.
+        awaiting: the number of segments that are only in the journal.
+        made_ms: when a backup was made, or None for other kinds.
+        unfinished: the message about an unfinished checkpoint, or "".
+        history_bytes_max: the history's disk budget when the server last ran, or None if it is not recorded.
+        forgotten: the records of what `forget` has erased, oldest first.
+        pasts: the archived data directories with the history from before a gap, oldest first.
+        problems: messages about damaged or missing parts.
     """
 
     path: Path
@@ -101,5 +101,5 @@ class SourceFacts:
 
     @property
     def history_bytes(self) -> int:
-        """What history takes on disk, as its budget counts it: the log, and the snapshots."""
+        """The size of the history as its budget counts it: the log plus the snapshots."""
         return self.log_used_bytes + sum(snapshot.size_bytes for snapshot in self.snapshots)

@@ -1,4 +1,4 @@
-"""Checkpoints and snapshots as they lie on disk, read by pages; and the tree of an empty server, where all begins."""
+"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ class UnfinishedImageError(DamageError):
 
 
 class StoredImage:
-    """The `Image` in one LMDB environment, as of the moment of opening.
+    """The `TreeImage` in an LMDB environment, as it was when it was opened.
 
-    Raises DamageError (also where none was finished), FormatTooNewError, MovedOnError and StorageError.
+    Raises DamageError (also for an unfinished image), FormatTooNewError, MovedOnError and StorageError.
     """
 
     def __init__(self, path: Path, kind: str) -> None:
@@ -57,12 +57,12 @@ class StoredImage:
 
     @property
     def znodes(self) -> int:
-        """How many there should be, as LMDB counts them."""
+        """The number of znodes according to LMDB's statistics."""
         return self._short.root.entries + self._long.root.entries
 
     @property
     def troubles(self) -> list[str]:
-        """What is wrong with the file's head, though it can be read."""
+        """Messages about a damaged meta page, if the file is readable anyway."""
         return self._file.troubles
 
     def sessions(self) -> dict[int, SessionRecord]:
@@ -81,8 +81,8 @@ class StoredImage:
             else:
                 value = self._long.get(key)
                 record = None if value is None else self._long_item(value)[1]
-            if record is not None and (trouble := _trouble_of(record)):
-                raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {trouble}")
+            if record is not None and (problem := _record_problem(record)):
+                raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
             yield record
 
     def slices(
@@ -101,7 +101,7 @@ class StoredImage:
                 until = bisect_right(long, rows[-1][0], at, end)
                 rows = sorted(rows + self._long_rows(long[at:until], damage))
                 at = until
-            if rows := self._sound(rows, damage):
+            if rows := self._valid_rows(rows, damage):
                 yield rows
         if at < end and (rows := self._long_rows(long[at:end], damage)):
             yield rows
@@ -109,29 +109,29 @@ class StoredImage:
     def close(self) -> None:
         self._file.close()
 
-    def _sound(self, rows: Rows, damage: list[DamageError] | None) -> Rows:
-        """The rows whose records are some; nearly always all of them."""
+    def _valid_rows(self, rows: Rows, damage: list[DamageError] | None) -> Rows:
+        """Return the rows whose records are well-formed. Report the others in `damage`, or raise DamageError."""
         try:
-            # First by what is quick to ask, then, of the few that are left, exactly: no data has the length -1.
+            # Filter cheaply first. The second pass allows for null data, whose length is -1.
             odd = [row for row in rows if len(row[1]) - IMAGE_OVERHEAD != unpack_int32(row[1])[0]]
             odd = [row for row in odd if len(row[1]) - max(unpack_int32(row[1])[0], 0) != IMAGE_OVERHEAD]
         except StructError:
             odd = rows
         for path, record in odd:
-            trouble = _trouble_of(record)
-            if trouble:
-                error = self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {trouble}")
+            problem = _record_problem(record)
+            if problem:
+                error = self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
                 if damage is None:
                     raise error
                 damage.append(error)
                 rows = [row for row in rows if row[0] != path]
         return rows
 
-    # --- paths that are longer than LMDB's keys: few, if any ----------------------------------------
+    # --- paths that are too long for LMDB's keys; these are rare ------------------------------------
 
     @cached_property
     def _long_paths(self) -> list[bytes]:
-        damage: list[DamageError] = []  # met again, and reported, when the records are read
+        damage: list[DamageError] = []  # Damage is found again, and reported, when the records are read.
         return sorted(self._long_item(value)[0] for rows in self._long.slices(damage=damage) for _, value in rows)
 
     def _long_rows(self, paths: list[bytes], damage: list[DamageError] | None) -> Rows:
@@ -152,8 +152,8 @@ class StoredImage:
             raise self._file.damage(f"a znode with a long path cannot be read ({error})") from error
 
 
-def _trouble_of(record: bytes) -> str:
-    """Why these bytes are not a record; "" if a reader can safely take them as one."""
+def _record_problem(record: bytes) -> str:
+    """Return what is wrong with a record, or "" if it is safe to decode."""
     try:
         end = image_end(record)
         if end > len(record):
@@ -166,7 +166,7 @@ def _trouble_of(record: bytes) -> str:
 
 
 class EmptyImage:
-    """The `Image` of a server that nothing has been written to."""
+    """The `TreeImage` of a new server, at zxid 0."""
 
     name = "beginning"
 
@@ -196,4 +196,4 @@ class EmptyImage:
             yield rows
 
     def close(self) -> None:
-        """No file is open."""
+        """Do nothing, because no file is open."""

@@ -1,7 +1,7 @@
-"""The log as it lies on disk, read by pages, beside a running server if need be.
+"""Reads the log page by page without LMDB, even while a server is running on it.
 
-Segments are appended and dropped meanwhile; each slice is read as of one LMDB transaction, and again where that was
-overwritten. What was found is checked as always: each segment's CRC, and that it continues the one before.
+The server may append and purge segments concurrently. So each slice is read as of one LMDB transaction, and read again
+if its pages were reused. Each segment's CRC and its link to its predecessor are verified as usual.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ _JOURNAL_ATTEMPTS: Final = 3
 
 
 class StoredLog:
-    """The `LogPart` below `path`, as of the moment of opening; its older part may be dropped meanwhile.
+    """The `SegmentLog` in `path`, as it was when it was opened. A running server may purge its older part later.
 
     Attributes:
-        has_segments: whether there are any.
-        start, end: of the chain. Where the newest segments are damaged, the end of the last sound one.
-        awaiting: the newest segments, which the log's table does not have yet. `end` is theirs.
-        forgotten: of which znodes versions were forgotten, oldest first.
-        troubles: sentences about what is damaged and could be done without.
+        has_segments: whether the log contains anything.
+        start, end: the ends of the chain. If the newest segments are damaged, `end` is that of the last intact one.
+        unflushed: the newest segments, which are only in the journal. `end` includes them.
+        forgotten: the records of what `forget` has erased, oldest first.
+        problems: messages about damage that did not prevent opening the log.
 
     Raises DamageError, FormatTooNewError and StorageError.
     """
@@ -54,13 +54,13 @@ class StoredLog:
             raise
 
     def _open(self) -> None:
-        ahead = self._read_ahead()
+        journal_state = self._read_journal()
         facts: dict[bytes, Any] = {}
-        for name, value in self._again(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
+        for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
             try:
                 facts[name] = msgpack.unpackb(value)
             except ValueError as error:
-                raise self._file.damage(f"the fact {name!r} cannot be read ({error})") from error
+                raise self._file.damage(f"the metadata entry {name!r} cannot be read ({error})") from error
         try:
             self.format_version: int = facts.get(b"format_version", 0)
             if b"format_version" in facts:
@@ -70,22 +70,22 @@ class StoredLog:
             self.start = SegmentEnd(*facts.get(b"start", (0, 0)))
             self.forgotten = [ForgottenNote(*fields) for fields in facts.get(b"forgotten", ())]
         except TypeError as error:
-            raise self._file.damage(f"the log's facts cannot be read ({error})") from error
+            raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
         self.ensemble_id: bytes | None = facts.get(b"ensemble_id")
         self.store_id: bytes | None = facts.get(b"store_id")
         budget = facts.get(b"history_bytes_max")
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
-        self.used_bytes = self._again(self._bytes_of)
-        self.has_segments = self._again(lambda by_name: by_name[b"segments"].root.entries) > 0
+        self.used_bytes = self._retrying(self._bytes_of)
+        self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
         self.troubles += self._file.troubles
         self.end = self._find_end()
         for _ in range(_JOURNAL_ATTEMPTS):
-            if self._finds_awaiting(ahead, is_last=False):
+            if self._load_unflushed(journal_state, is_last=False):
                 break
-            ahead, self.end = self._read_ahead(), self._find_end()
+            journal_state, self.end = self._read_journal(), self._find_end()
         else:
-            self._finds_awaiting(ahead, is_last=True)
-        self.troubles = list(dict.fromkeys(self.troubles))  # each attempt has met the same ones
+            self._load_unflushed(journal_state, is_last=True)
+        self.troubles = list(dict.fromkeys(self.troubles))  # Each attempt reported the same ones.
         self.has_segments |= bool(self.awaiting)
 
     @property
@@ -99,10 +99,9 @@ class StoredLog:
     def segments(
         self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
     ) -> Iterator[Segment]:
-        """If a running server drops segments that are asked for, the rest is yielded; without `damage`, MovedOnError is
-        raised."""
+        """See `SegmentLog.segments`. Purged segments are skipped if `damage` is given, or else raise MovedOnError."""
         previous: SegmentEnd | None = None
-        before = after_zxid  # the zxid that the next segment may not come after
+        before = after_zxid  # If the next segment's prev_zxid is greater than this, there is a gap.
         for key, stored in self._rows(after_zxid, damage):
             if key > up_to_zxid:
                 return
@@ -127,7 +126,7 @@ class StoredLog:
             if segment.last_zxid > after_zxid:
                 yield segment
         for segment in self.awaiting:
-            # A server may have put them in their place meanwhile.
+            # Skip those that a running server has flushed to the table since.
             if max(after_zxid, before) < segment.last_zxid and segment.first_zxid <= up_to_zxid:
                 yield segment
 
@@ -135,17 +134,19 @@ class StoredLog:
         for segment in reversed(self.awaiting):
             if segment.first_zxid <= zxid:
                 return segment
-        row = self._again(lambda by_name: _row_holding(by_name[b"segments"], max(zxid, 0)))
+        row = self._retrying(lambda by_name: _row_holding(by_name[b"segments"], max(zxid, 0)))
         return None if row is None else self._decoded(self._zxid(row[0]), row[1])
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _rows(self, after_zxid: int, damage: list[DamageError] | None) -> Iterator[tuple[int, bytes]]:
-        """Stored segments by first zxid, from the one that holds the first zxid after `after_zxid`; across moves.
-        Pages that are damaged go to `damage`, and what they hold does not come."""
+        """Yield (first zxid, row) for the segments that hold zxids after `after_zxid`, resuming after MovedOnError.
+
+        Damaged pages are reported in `damage`, and their rows are skipped.
+        """
         start = row_pages.key_of(after_zxid + 1)
         try:
-            row = self._again(lambda by_name: by_name[b"segments"].floor(start))
+            row = self._retrying(lambda by_name: by_name[b"segments"].floor(start))
         except DamageError as error:
             if damage is None:
                 raise
@@ -167,8 +168,8 @@ class StoredLog:
                 if attempts > _ATTEMPTS:
                     raise
 
-    def _again(self, read: Any) -> Any:
-        """Read until a running server did not overwrite it meanwhile."""
+    def _retrying(self, read: Any) -> Any:
+        """Call `read` with the newest tables, and retry if a running server overwrote them during the call."""
         for attempt in range(_ATTEMPTS):
             try:
                 return read(self._tables())
@@ -189,8 +190,8 @@ class StoredLog:
         return (root.branch_pages + root.leaf_pages + root.overflow_pages) * self._file.page_bytes
 
     def _is_dropped(self, zxid: int) -> bool:
-        """Whether the log begins after this zxid by now."""
-        content = self._again(lambda by_name: by_name[b"meta"].get(b"start"))
+        """Return whether the log now starts after this zxid."""
+        content = self._retrying(lambda by_name: by_name[b"meta"].get(b"start"))
         try:
             return content is not None and int(msgpack.unpackb(content)[0]) > zxid
         except (ValueError, TypeError, LookupError):
@@ -210,9 +211,11 @@ class StoredLog:
             return end
         return self.start if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
 
-    def _read_ahead(self) -> tuple[Generation, bytes | None] | None:
-        """The generation of a log that was not closed in order, and its journal. Read them before the table, which may
-        take what the journal has at any moment."""
+    def _read_journal(self) -> tuple[Generation, bytes | None] | None:
+        """Return the generation and the journal's content, or None if the log was closed cleanly.
+
+        Read these before the table, because a running server may flush the journal at any time.
+        """
         try:
             generation = GenerationFile(self.path / "generation", read_only=True)
             generation.close()
@@ -227,10 +230,12 @@ class StoredLog:
             self.troubles.append(str(error))
             return generation.current, None
 
-    def _finds_awaiting(self, ahead: tuple[Generation, bytes | None] | None, *, is_last: bool) -> bool:
-        """Take from the journal what the table lacks. False where it makes no sense: a server may have written to it
-        while it was read, and only what is so each time is damage."""
-        generation, content = ahead or (None, None)
+    def _load_unflushed(self, journal_state: tuple[Generation, bytes | None] | None, *, is_last: bool) -> bool:
+        """Load the segments that are only in the journal, or return False if the journal looks corrupt.
+
+        A running server may have been writing to it, so only a failure on the last attempt counts as damage.
+        """
+        generation, content = journal_state or (None, None)
         if generation is None or content is None:
             return True
         try:
@@ -245,7 +250,7 @@ class StoredLog:
 
     def _zxid(self, key: bytes) -> int:
         if len(key) != row_pages.KEY_BYTES:
-            raise self._file.damage(f"a segment is stored under {key!r}, which is no zxid")
+            raise self._file.damage(f"a segment is stored under {key!r}, which is not a zxid")
         return row_pages.zxid_of(key)
 
     def _decoded(self, zxid: int, stored: bytes) -> Segment:
@@ -266,7 +271,7 @@ class StoredLog:
 
 
 def _row_holding(table: Table, zxid: int) -> tuple[bytes, bytes] | None:
-    """The whole row of the last segment that does not begin after `zxid`."""
+    """Return the whole row of the last segment that starts at or before `zxid`."""
     piece = table.floor(row_pages.key_of(zxid))
     if piece is None:
         return None

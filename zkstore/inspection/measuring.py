@@ -1,4 +1,4 @@
-"""How much lies where: one pass over a view, in the order of its paths, with little in memory."""
+"""Subtree sizes and rankings of znodes, each computed in one pass over a view and with little memory."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from zkstore.inspection.view import View
 from zkstore.model.integers import unpack_int32
 from zkstore.model.paths import ROOT, ancestors, parent_of
 
-# Of a Stat: version, cversion, aversion; and the number of children.
+# These unpack fields of a Stat: version, cversion and aversion; and num_children.
 _VERSIONS: Final = Struct(">32xiii")
 _CHILDREN: Final = Struct(">56xi")
 _NO_PATH: Final = b"\0"
 _NUMBER: Final = itemgetter(0)
 
 Ranked = list[tuple[int, bytes]]
-"""Some znodes, each after the number that it is ranked by."""
+"""A list of (number to rank by, path)."""
 
 Counting = Callable[[int], None]
 """Called with how many znodes were read since the last call."""
 
 
 class Usage(NamedTuple):
-    """A subtree: its znodes, and the bytes of their paths and data."""
+    """The size of a subtree: its number of znodes, and the bytes of their paths and data."""
 
     path: bytes
     znodes: int
@@ -36,8 +36,8 @@ class Usage(NamedTuple):
 class Rank(StrEnum):
     """What znodes can be ranked by.
 
-    `SIZE` is that of the whole subtree in bytes, `DATA` the bytes of the znode's own data, `CHILDREN` their number, and
-    `CHANGES` how often data, ACL and children were changed since the znode was created.
+    `SIZE` is the bytes of the whole subtree, `DATA` the bytes of the znode's own data, and `CHILDREN` the number of its
+    children. `CHANGES` counts the changes to its data, ACL and children since it was created.
     """
 
     SIZE = "size"
@@ -47,7 +47,7 @@ class Rank(StrEnum):
 
 
 def usage(view: View, below: bytes, depth: int, progress: Counting) -> list[Usage]:
-    """The subtrees at `below` and down to `depth` levels under it, in the order of paths; each holds those under it."""
+    """Return the total size of each subtree from `below` down to `depth` levels under it, in path order."""
     totals: dict[bytes, list[int]] = {below: [0, 0]}
     parts = _depth_of(below) + depth + 1
     prefix, sums = _NO_PATH, totals[below]
@@ -57,13 +57,13 @@ def usage(view: View, below: bytes, depth: int, progress: Counting) -> list[Usag
                 words = path.split(b"/", parts)
                 at = b"/".join(words[:parts]) or ROOT
                 sums = totals.setdefault(at, [0, 0])
-                # What lies below the deepest level counts for it, and comes in one run.
+                # Znodes below the deepest level count for their ancestor there. They are contiguous in path order.
                 prefix = at.rstrip(b"/") + b"/" if len(words) >= parts and path != ROOT else _NO_PATH
             (length,) = unpack_int32(record)
             sums[0] += 1
             sums[1] += len(path) + (length if length > 0 else 0)
         progress(len(rows))
-    for path in sorted(totals, key=_depth_of, reverse=True):  # what lies deeper counts for all above it
+    for path in sorted(totals, key=_depth_of, reverse=True):  # Add each total to its parent's, deepest first.
         if path != below:
             above = totals.setdefault(parent_of(path), [0, 0])
             above[0] += totals[path][0]
@@ -72,10 +72,10 @@ def usage(view: View, below: bytes, depth: int, progress: Counting) -> list[Usag
 
 
 def top(view: View, below: bytes, rank: Rank, count: int, progress: Counting) -> list[tuple[bytes, int]]:
-    """The `count` znodes that come first, as (path, number), the largest first, and of equals those that come first."""
-    ranked = _subtree_sizes(view, below, progress) if rank is Rank.SIZE else _own(view, below, rank, progress)
+    """Return the `count` highest-ranking znodes as (path, number), largest first. Ties keep their scan order."""
+    ranked = _subtree_sizes(view, below, progress) if rank is Rank.SIZE else _own_numbers(view, below, rank, progress)
     best: Ranked = []
-    floor = -1  # what is no larger does not come among them
+    floor = -1  # A number must exceed this to enter the list.
     for some in ranked:
         larger = [one for one in some if one[0] > floor]
         if larger:
@@ -84,7 +84,7 @@ def top(view: View, below: bytes, rank: Rank, count: int, progress: Counting) ->
     return [(path, number) for number, path in best]
 
 
-def _own(view: View, below: bytes, rank: Rank, progress: Counting) -> Iterator[Ranked]:
+def _own_numbers(view: View, below: bytes, rank: Rank, progress: Counting) -> Iterator[Ranked]:
     numbers_of = _OWN_NUMBERS[rank]
     for rows in view.slices(below):
         yield list(zip(numbers_of([record for _, record in rows]), [path for path, _ in rows], strict=True))
@@ -110,18 +110,18 @@ _OWN_NUMBERS: Final = {Rank.DATA: _data_bytes, Rank.CHILDREN: _children, Rank.CH
 
 
 def _subtree_sizes(view: View, below: bytes, progress: Counting) -> Iterator[Ranked]:
-    """Each subtree's bytes once its last znode was read.
+    """Yield the size of each subtree as soon as its last znode has been read.
 
-    What lies below `/a` is a run of paths of its own, though not right after `/a` (`/a-b` comes between). So the own
-    bytes of a znode wait until its run has ended; of one without children they are all.
+    The descendants of `/a` are contiguous in path order, but need not follow `/a` directly, since `/a-b` sorts in
+    between. So a parent's own size is held back until the run of its descendants has ended.
     """
     waiting: dict[bytes, int] = {}
-    runs: list[tuple[bytes, bytes, int]] = []  # of the ancestors of the present path: path, prefix, bytes so far
+    runs: list[tuple[bytes, bytes, int]] = []  # (path, prefix, bytes so far) for each ancestor of the current path
     for rows in view.slices(below):
         known_now: Ranked = []
         for path, record in rows:
             while runs and not path.startswith(runs[-1][1]):
-                known_now.append(_ended(runs, waiting))
+                known_now.append(_end_run(runs, waiting))
             parent = parent_of(path)
             if path != below and (not runs or runs[-1][0] != parent):
                 known = runs[-1][0] if runs else None
@@ -141,11 +141,11 @@ def _subtree_sizes(view: View, below: bytes, progress: Counting) -> Iterator[Ran
                 known_now.append((size, path))
         yield known_now
         progress(len(rows))
-    yield [_ended(runs, waiting) for _ in range(len(runs))]
+    yield [_end_run(runs, waiting) for _ in range(len(runs))]
     yield [(size, path) for path, size in waiting.items()]
 
 
-def _ended(runs: list[tuple[bytes, bytes, int]], waiting: dict[bytes, int]) -> tuple[int, bytes]:
+def _end_run(runs: list[tuple[bytes, bytes, int]], waiting: dict[bytes, int]) -> tuple[int, bytes]:
     path, _, size = runs.pop()
     size += waiting.pop(path, 0)
     if runs:
@@ -158,5 +158,5 @@ def _depth_of(path: bytes) -> int:
 
 
 def so_far(done: int, total: int | None) -> str:
-    """For a report of progress. A total that is unknown, or has proved too low, is left out."""
+    """Format a count for a progress report. Omit the total if it is unknown or has proved too low."""
     return f"{done:,}" if total is None or done > total else f"{done:,} of {total:,}"

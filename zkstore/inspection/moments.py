@@ -1,4 +1,4 @@
-"""Moments as people write them: a zxid, a date, a time of day, or how long ago; and as programs print them."""
+"""Parses points in time: a zxid, a date, a time of day, a relative time, or a timestamp that a program printed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HOW_TO: Final = (
 )
 
 _ZXID: Final = re.compile(r"0[xX][0-9a-fA-F]{1,16}|0[0-9a-fA-F]{15}|[0-9]{1,19}")
-_NAME_DIGITS: Final = 16  # directories of snapshots have the zxid for a name: in hexadecimal, always of this length
+_NAME_DIGITS: Final = 16  # A snapshot's directory is named by its zxid, in this many hex digits.
 _AGO: Final = re.compile(r"((?:[0-9]+(?:\.[0-9]+)?\s*[a-z]+[\s,]*)+?)\s+ago")
 _PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)")
 _CLOCK: Final = re.compile(
@@ -30,12 +30,12 @@ _UNITS_S: Final = {
     "s": 1, "sec": 1, "second": 1, "m": 60, "min": 60, "minute": 60, "h": 3600, "hour": 3600, "d": 86400, "day": 86400,
     "w": 604800, "week": 604800, "ms": 0.001, "millisecond": 0.001,
 }  # fmt: skip
-_CHARACTERS_MAX: Final = 200  # some of the patterns take quadratic time
+_CHARACTERS_MAX: Final = 200  # Some of the patterns take quadratic time.
 _ZXID_MAX: Final = (1 << 63) - 1
 
 
 def zxid_of(text: str) -> int | None:
-    """The zxid that a text is, or None if it is none."""
+    """Parse a zxid, or return None if the text is not one."""
     text = text.strip()
     if not _ZXID.fullmatch(text):
         return None
@@ -47,33 +47,41 @@ def zxid_of(text: str) -> int | None:
 
 
 def demand_zxid(text: str) -> int:
-    """The zxid that a text is. Raises StorageError if it is none."""
+    """Parse a zxid. Raises StorageError if the text is not one."""
     zxid = zxid_of(text)
     if zxid is None:
-        raise StorageError(f"{quoted(text)} is no zxid; `zkstore inspect SOURCE log --from TIME` lists the zxids")
+        raise StorageError(f"{quoted(text)} is not a zxid; `zkstore inspect SOURCE log --from TIME` lists the zxids")
     return zxid
 
 
 def time_ms_of(text: str, now_ms: int) -> int:
-    """The time that a text is, ms since 1970 UTC; without a zone, that of this machine. Raises StorageError."""
+    """Parse a time into ms since the Unix epoch. The default zone is the local one. Raises StorageError."""
     lowered = _lowered(text)
     if lowered == "now":
         return now_ms
     try:
-        moment = _ago(lowered, now_ms) or _clock(lowered, now_ms) or _java(" ".join(text.split())) or _iso(text.strip())
-        # Of a time that this machine's zone leaves out in spring this makes the one an hour later, as clocks do.
+        moment = (
+            _parse_ago(lowered, now_ms)
+            or _parse_clock(lowered, now_ms)
+            or _parse_java_date(" ".join(text.split()))
+            or _parse_iso(text.strip())
+        )
+        # A local time that daylight saving time skips is taken as the time one hour later.
         return round(moment.timestamp() * 1000)
     except (ValueError, OverflowError, OSError) as error:
-        raise _no_moment(text) from error
+        raise _invalid_time(text) from error
 
 
 def last_ms_of(text: str, now_ms: int) -> int:
-    """The last ms that a text means: a time to the second is all of that second, as where it was read."""
+    """Like `time_ms_of`, but a time given to the second stands for the last millisecond of that second."""
     return time_ms_of(text, now_ms) + (999 if _TO_THE_SECOND.search(text) else 0)
 
 
 def lasting(text: str, now_ms: int) -> str:
-    """The same moment as a text that still means it later: "2h ago" does not. Raises StorageError."""
+    """Convert a relative time, such as "2h ago", to an absolute one. Return other texts unchanged.
+
+    Raises StorageError.
+    """
     lowered = _lowered(text)
     if zxid_of(text) is not None or not (lowered == "now" or _AGO.fullmatch(lowered) or _CLOCK.fullmatch(lowered)):
         return text
@@ -83,15 +91,15 @@ def lasting(text: str, now_ms: int) -> str:
 
 def _lowered(text: str) -> str:
     if len(text) > _CHARACTERS_MAX:
-        raise _no_moment(text)
+        raise _invalid_time(text)
     return " ".join(text.lower().split())
 
 
-def _no_moment(text: str) -> StorageError:
-    return StorageError(f"{quoted(text)} is no moment. {HOW_TO}")
+def _invalid_time(text: str) -> StorageError:
+    return StorageError(f"{quoted(text)} is not a time or a zxid. {HOW_TO}")
 
 
-def _ago(text: str, now_ms: int) -> datetime | None:
+def _parse_ago(text: str, now_ms: int) -> datetime | None:
     match = _AGO.fullmatch(text)
     if match is None:
         return None
@@ -104,7 +112,7 @@ def _ago(text: str, now_ms: int) -> datetime | None:
     return datetime.fromtimestamp(now_ms / 1000, UTC) - timedelta(seconds=seconds)
 
 
-def _clock(text: str, now_ms: int) -> datetime | None:
+def _parse_clock(text: str, now_ms: int) -> datetime | None:
     match = _CLOCK.fullmatch(text)
     if match is None or not (match[1] or match[2]):
         return None
@@ -115,8 +123,8 @@ def _clock(text: str, now_ms: int) -> datetime | None:
     return _at(day, match[2] or "00:00", zone)
 
 
-def _java(text: str) -> datetime | None:
-    """As `get -s` and the command `date` have it: Sun Dec 20 04:54:25 UTC 2026."""
+def _parse_java_date(text: str) -> datetime | None:
+    """Parse the format that `get -s` and the command `date` print: Sun Dec 20 04:54:25 UTC 2026."""
     match = _JAVA.fullmatch(text)
     if match is None or match[1] not in _MONTHS:
         return None
@@ -124,14 +132,14 @@ def _java(text: str) -> datetime | None:
     if _UTC.fullmatch(match[4]):
         return _at(day, match[3], UTC)
     here = _at(day, match[3], None)
-    for fold in (0, 1):  # names of zones mean something here only: there are several of most
+    for fold in (0, 1):  # Zone abbreviations are ambiguous, so only those of the local zone are accepted.
         moment = here.replace(fold=fold).astimezone()
         if moment.tzname() == match[4]:
             return moment
     raise ValueError(f"{match[4]} is not this machine's zone")
 
 
-def _iso(text: str) -> datetime:
+def _parse_iso(text: str) -> datetime:
     return datetime.fromisoformat(_UTC.sub("+00:00", text))
 
 
@@ -142,7 +150,7 @@ def _at(day: date, clock: str, zone: tzinfo | None) -> datetime:
 
 
 def _zone(text: str | None) -> tzinfo | None:
-    """None for this machine's."""
+    """Parse a zone. None stands for the local zone."""
     if text is None:
         return None
     if text[0] not in "+-":
@@ -152,5 +160,5 @@ def _zone(text: str | None) -> tzinfo | None:
 
 
 def now_ms() -> int:
-    """This machine's clock, ms since 1970 UTC."""
+    """Return the wall-clock time in ms since the Unix epoch."""
     return round(time.time() * 1000)

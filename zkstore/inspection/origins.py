@@ -1,4 +1,4 @@
-"""Where clients wrote from, as the log's notes tell (`model.origins`)."""
+"""Tracks where each session wrote from, using the origin notes in the log (`model.origins`)."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ _NOTHING: Final = -1
 
 
 class OriginNotes:
-    """Follows the notes of segments, which are given in order from the log's start on.
+    """Collects the origin notes of segments, which must be passed in order from the start of the log.
 
-    After a hole in the log a session's origin is unknown until a note repeats it: it may have changed in the hole.
+    After a gap in the log, a session's origin is unknown until a note repeats it, because it may have changed in the
+    gap.
     """
 
     def __init__(self, wanted: Collection[int] | None = None) -> None:
-        """`wanted` are the sessions that will be asked for; None for all."""
+        """Track only the sessions in `wanted`, or all sessions if it is None."""
         self._wanted = wanted
         self._known: dict[int, list[tuple[int, Origin | None]]] = {}
         self._end_zxid = _NOTHING
         self._whole_from_zxid = 0
 
     def follow(self, segment: Segment) -> None:
-        """Take the next segment; one that was followed before is ignored. Raises DamageError where its notes cannot be
-        read."""
+        """Read the next segment's notes, unless it has been seen before. Raises DamageError if they are corrupt."""
         if segment.last_zxid <= self._end_zxid:
             return
         if self._end_zxid not in (_NOTHING, segment.prev_zxid):
@@ -48,7 +48,7 @@ class OriginNotes:
                 known.append((zxid, origin))
 
     def at(self, session_id: int, zxid: int) -> Origin | None:
-        """Where what the session asked for at that zxid came from; None where the log does not tell."""
+        """Return the session's origin at `zxid`, or None if the log does not say."""
         for since, origin in reversed(self._known.get(session_id, ())):
             if since <= zxid:
                 return origin

@@ -1,8 +1,9 @@
-"""What the log changes in an image: the znodes that differ from it as of a later zxid, and nothing of the others.
+"""Computes which znodes the log changes between a tree image and a later zxid.
 
-The txns are applied by `model.apply`, as on every server, to a tree that holds only what they touch: their znodes, the
-parents of those that come and go, and all quotas. The digest is carried on from the image's, so each digest that a
-segment names is compared, as at a start. Memory grows with the znodes touched, not with the tree or the log.
+`model.apply` applies the txns, as on every server, but to a partial tree. That tree holds only the znodes that the txns
+touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's,
+so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not with the
+size of the tree or the log.
 """
 
 from __future__ import annotations
@@ -34,25 +35,25 @@ from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.wire import segment as segments_
 
 GUARD: Final[ContextVar[Callable[[], None]]] = ContextVar("guard", default=lambda: None)
-"""Called again and again while an overlay grows. A server sets one that raises when its memory runs out."""
+"""A callback that runs periodically while an overlay grows. A server sets one that raises if memory runs low."""
 _GUARD_EVERY_BYTES: Final = 1 << 20
 
 
 class Overlay:
-    """An image's znodes as of a later zxid, where they differ.
+    """The difference between a tree image and the tree at a later zxid.
 
     Attributes:
-        zxid: what it is as of: as asked for, or of the last txn before damage in the log.
-        digest: of the whole tree then.
-        records: path to record; None for a znode that is gone.
-        paths: those of `records`, in order.
-        sessions: all that live then.
-        change: what comes to the image's counts.
-        txns: applied.
-        damage: what kept it from going on to the zxid asked for.
-        is_done: False where `step_bytes` of the log have been applied, and there is more up to the zxid asked for.
-        crc: of the last segment applied.
-        digests: of the last trees on the way, by zxid, for the next step.
+        zxid: the zxid that was reached. It is lower than requested if the log is damaged, or `is_done` is False.
+        digest: the digest of the whole tree at that zxid.
+        records: the changed records by path. None stands for a deleted znode.
+        paths: the keys of `records`, sorted.
+        sessions: all sessions that are alive at that zxid.
+        change: the difference from the image's counts.
+        txns: the number of txns applied.
+        damage: the error that stopped the replay early, or None.
+        is_done: False if the replay stopped after `step_bytes` of the log, before the requested zxid.
+        crc: the CRC of the last segment applied.
+        digests: the most recent digests by zxid, for the next step.
     """
 
     def __init__(
@@ -77,7 +78,7 @@ class Overlay:
         self.paths = sorted(self.records)
 
     def counts(self, image: Image) -> Counts | None:
-        """How much the tree is; None where the image does not tell."""
+        """Return the counts of the whole tree, or None if the image has none."""
         known = image.counts
         if known is None:
             return None
@@ -95,23 +96,23 @@ class Overlay:
                     zxid, self.is_done = segment.last_zxid, False
                     break
         except DamageError:
-            pass  # met again, at the same place, below
+            pass  # The replay below hits the same error, and records it.
         before = touched.read(image)
         tree = partial_tree(before, self.sessions)
         tree.digest, tree.zxid = image.mark.digest, image.mark.zxid
         counts = _counts(tree)
         try:
-            self._follow(tree, image, log, zxid)
+            self._replay(tree, image, log, zxid)
         except DamageError as error:
             self.damage, self.is_done = error, True
-            _forget_unsealed(tree)
+            _roll_back_partial_segment(tree)
         self.digest, self.sessions = tree.digest, tree.sessions
         self.change = Counts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
         self.records.update((path, record) for path, record in tree.records.items() if before.get(path) != record)
         self.records.update((path, None) for path in before if path not in tree.records)
 
-    def _follow(self, tree: Tree, image: Image, log: LogPart, zxid: int) -> None:
-        """Apply txn for txn; `zxid` and `txns` say how far that came. Raises DamageError."""
+    def _replay(self, tree: Tree, image: Image, log: LogPart, zxid: int) -> None:
+        """Replay the log onto the tree, and track the progress in `zxid` and `txns`. Raises DamageError."""
         mark = image.mark
         digests = self.digests
         expected = SegmentEnd(mark.zxid, mark.crc)
@@ -140,14 +141,15 @@ class Overlay:
 
 
 class _Touched:
-    """What some txns touch, so that they can be applied to a tree that has nothing else."""
+    """The paths that some txns touch, which is all that a tree needs to have for them to be applied."""
 
     def __init__(self) -> None:
         self._paths = {ROOT}
-        self._subtrees = {quota_paths.QUOTA_ROOT}  # they count against quotas, and a new quota counts what it is for
+        # Any txn may count against a quota, and a new quota counts the subtree that it governs.
+        self._subtrees = {quota_paths.QUOTA_ROOT}
 
     def add(self, txn: Txn) -> None:
-        """Note what a txn touches."""
+        """Add the paths that a txn touches."""
         if isinstance(txn, CreateTxn):
             self._paths.add(parent_of(txn.path))
             governed = quota_paths.governed_by(txn.path)
@@ -171,7 +173,7 @@ class _Touched:
         self._paths.add(txn.path)
 
     def read(self, image: Image) -> dict[bytes, bytes]:
-        """Their records, as far as the image has them. Raises DamageError and MovedOnError."""
+        """Return the records of those paths that exist in the image. Raises DamageError and MovedOnError."""
         paths = sorted(self._paths | self._subtrees)
         records, size = {}, 0
         for path, record in zip(paths, image.get_many(paths), strict=True):
@@ -188,14 +190,14 @@ class _Touched:
 
 
 def partial_tree(records: dict[bytes, bytes], sessions: dict[int, SessionRecord]) -> Tree:
-    """A tree with its indexes that has these znodes only."""
+    """Build a tree, with its indexes, that contains only these znodes."""
     digest = sum(crc32(record, crc32(path)) for path, record in records.items())
     digest += sum(session_digest(number, session) for number, session in sessions.items())
     return Tree.load(sorted(records.items()), sessions, 0, digest & DIGEST_MASK)
 
 
-def _forget_unsealed(tree: Tree) -> None:
-    """Take the znodes back to the end of the last whole segment."""
+def _roll_back_partial_segment(tree: Tree) -> None:
+    """Roll the records back to the end of the last complete segment."""
     for path, record in tree.touched.items():
         if record is None:
             tree.records.pop(path, None)

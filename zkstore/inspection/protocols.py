@@ -1,4 +1,4 @@
-"""The protocols that data directories and backups are read through: images of the tree, and the log after them."""
+"""The interfaces through which data directories and backups are read: tree images, and the log that follows them."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from zkstore.wire.segment import Segment
 
 
 class Image(Protocol):
-    """A whole tree as of its mark's zxid.
+    """A whole tree at the zxid of its mark.
 
-    Every read may raise DamageError, and MovedOnError where a running server has written on what is read.
+    Every read may raise DamageError, and MovedOnError if a running server has overwritten the data.
     """
 
     @property
     def name(self) -> str:
-        """What people call it: "checkpoint", or "snapshot of 0x100000007"."""
+        """The name for messages, such as "checkpoint" or "snapshot of 0x100000007"."""
 
     @property
     def mark(self) -> Mark:
-        """The zxid, digest and CRC that the image is of."""
+        """The image's zxid, digest and log CRC."""
 
     @property
     def counts(self) -> Counts | None:
-        """How much it is; None where only reading all of it tells."""
+        """The size of the tree, or None if the image does not store it."""
 
     def sessions(self) -> dict[int, SessionRecord]:
-        """All sessions."""
+        """Return all sessions."""
 
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
-        """The records of some znodes; quickest where the paths are in order."""
+        """Yield the record of each path, or None if there is no such znode. Sorted paths are fastest."""
 
     def slices(
         self,
@@ -47,25 +47,25 @@ class Image(Protocol):
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        """The znodes as (path, record) from `start` on and before `stop`, in the order of paths, some at a time.
+        """Yield lists of (path, record) with `start` <= path < `stop`, in path order.
 
-        What is damaged goes to `damage` and is passed over; without such a list it is raised.
+        If `damage` is given, damaged parts are reported there and skipped; otherwise this raises DamageError.
         """
 
     def close(self) -> None:
-        """Close its files."""
+        """Close the image's files."""
 
 
 class LogPart(Protocol):
-    """Segments in the order of their zxids. Every read may raise DamageError."""
+    """A read-only log of segments in zxid order. Every read may raise DamageError."""
 
     @property
     def start(self) -> SegmentEnd:
-        """What the oldest segment continues."""
+        """The zxid and CRC that precede the oldest segment."""
 
     @property
     def end(self) -> SegmentEnd:
-        """The newest segment's end, when the log was opened."""
+        """The end of the newest segment at the time the log was opened."""
 
     @property
     def epochs(self) -> Epochs:
@@ -73,18 +73,18 @@ class LogPart(Protocol):
 
     @property
     def ensemble_id(self) -> bytes | None:
-        """The ensemble that it belongs to."""
+        """The id of the ensemble that the log belongs to, or None."""
 
     def segments(
         self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
     ) -> Iterator[Segment]:
-        """The segments that hold the zxids after `after_zxid` up to `up_to_zxid`, oldest first, each checked.
+        """Yield the verified segments that hold the zxids after `after_zxid` up to `up_to_zxid`, oldest first.
 
-        What is damaged or missing goes to `damage` and is passed over; without such a list it is raised.
+        If `damage` is given, damage and gaps are reported there and skipped; otherwise this raises DamageError.
         """
 
     def holding(self, zxid: int) -> Segment | None:
-        """The last segment that does not begin after `zxid`."""
+        """Return the last segment that starts at or before `zxid`, or None."""
 
     def close(self) -> None:
-        """Close its files."""
+        """Close the log's files."""

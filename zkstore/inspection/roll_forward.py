@@ -1,7 +1,7 @@
-"""Where the log leads from an image, however long it is: txn for txn, and at the end only the digest counts.
+"""Replays a log of any length onto a tree image, in bounded memory, to compute the final digest.
 
-The log is taken in steps. What a step has changed goes into a temporary file, so memory holds the znodes of one step,
-not those of the tree, nor those that came and went meanwhile.
+The log is replayed in steps, and each step's changes are spilled to a temporary file. So memory holds only the znodes
+that one step touches.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 
 STEP_BYTES: Final = 16 << 20
-"""Bytes of the log in one step; its txns take some ten times as much in memory."""
+"""The bytes of log in one step. Its txns need about ten times as much memory."""
 
 _CACHE_KIB: Final = 32 << 10
 
 
 class Destination(NamedTuple):
-    """How far the log leads, the digest of the tree there, and what kept it from going on."""
+    """The zxid that a replay reached, the tree's digest there, and the damage that stopped it early, if any."""
 
     zxid: int
     digest: int
@@ -35,8 +35,10 @@ class Destination(NamedTuple):
 
 
 def roll_forward(image: Image, log: LogPart | None, zxid: int, step_bytes: int = STEP_BYTES) -> Destination:
-    """From `image` up to `zxid`. Raises DamageError and MovedOnError for the image, and OSError where there is no room
-    for the temporary file."""
+    """Replay the log from `image` up to `zxid`.
+
+    Raises DamageError and MovedOnError for the image, and OSError if there is no space for the temporary file.
+    """
     digests: dict[int, int] = {}
     with closing(_RolledImage(image)) as rolled:
         try:
@@ -45,13 +47,13 @@ def roll_forward(image: Image, log: LogPart | None, zxid: int, step_bytes: int =
                 if step.is_done:
                     return Destination(step.zxid, step.digest, step.damage)
                 rolled.take(step)
-        except sqlite3.Error as error:  # Reading may have to write, too: what does not fit into memory any more.
+        except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
             trouble = f"there is no room for temporary files there ({error}); name a directory that has some"
             raise OSError(errno.ENOSPC, trouble, "TMPDIR") from error
 
 
 class _RolledImage:
-    """An image with what the log has changed since in a file over it; an `Image` as far as an overlay asks."""
+    """An image plus the changes so far, kept in SQLite. It implements what an overlay needs of a `TreeImage`."""
 
     counts: Counts | None = None
 
@@ -65,7 +67,7 @@ class _RolledImage:
         self._changed.execute("CREATE TABLE changed (path BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID")
 
     def take(self, step: Overlay) -> None:
-        """Take over the changes of a finished step."""
+        """Add the changes of a finished step."""
         self.mark, self._sessions = Mark(step.zxid, step.digest, step.crc), step.sessions
         self._changed.executemany("REPLACE INTO changed VALUES (?, ?)", step.records.items())
         self._changed.commit()
@@ -88,7 +90,7 @@ class _RolledImage:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        """Yields a single slice, which suits the overlay's search for quotas."""
+        """Yield a single slice, which is enough for the overlay's search for quotas."""
         records: dict[bytes, bytes | None] = {}
         for rows in self._image.slices(start, stop, leaves=leaves, damage=damage):
             records.update(rows)
@@ -101,7 +103,7 @@ class _RolledImage:
             yield sound
 
     def close(self) -> None:
-        """Close the temporary file. The caller closes the image below it."""
+        """Close the temporary file. The caller closes the underlying image."""
         self._changed.close()
 
     def _row(self, path: bytes) -> tuple[bytes | None] | None:

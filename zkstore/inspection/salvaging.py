@@ -1,7 +1,7 @@
-"""What is provably right in a damaged source: the newest zxid that can be reached from a sound image over a sound log.
+"""Finds the newest verifiable tree in a damaged source: an intact tree image, plus the intact log after it.
 
-Sound means: the znodes have the digest that was written with them, every segment its CRC and its place in the chain,
-and every digest that a segment names is the tree's. A source is only read.
+An image is intact if its znodes match its digest. The log is intact while each segment has a valid CRC, continues the
+chain, and carries a digest that matches the tree. The source is never modified.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ PATHS_MAX: Final = 1000
 
 
 class LeftOut(NamedTuple):
-    """What comes after the tree that was saved.
+    """The txns after the salvaged tree, which are lost.
 
     Attributes:
-        first_zxid, last_zxid: of what is missing; both 0 for nothing.
-        segments, txns: of those, how many can be read still, though what they continue is lost.
-        paths: the znodes that these txns would have changed, `PATHS_MAX` at most, in order.
-        paths_more: further ones.
-        damage: sentences.
-        is_all: this is all; False where the log cannot be read far enough to tell.
+        first_zxid, last_zxid: the lost range, or both 0 if nothing is lost.
+        segments, txns: how many of the lost ones are still readable, although they cannot be applied.
+        paths: the znodes that those txns would have changed, sorted, and at most `PATHS_MAX`.
+        paths_more: the number of further paths.
+        damage: messages about the damage.
+        is_all: False if the log is unreadable, so that more may be lost.
     """
 
     first_zxid: int
@@ -41,7 +41,7 @@ class LeftOut(NamedTuple):
 
 
 def candidates(source: Source) -> list[int]:
-    """The zxids at which a tree may be sound, newest first."""
+    """Return the zxids at which the tree may be intact, newest first."""
     zxids_reached = set()
     for reach in source.facts.reach:
         for zxid in {reach.first_zxid, reach.last_zxid}:
@@ -57,12 +57,12 @@ def candidates(source: Source) -> list[int]:
         try:
             zxids_reached.add(source.lead(begin, source.facts.end.zxid).zxid)
         except (StorageError, StopIteration):
-            continue  # an image that cannot be read
+            continue  # The image is unreadable.
     return sorted(zxids_reached, reverse=True)
 
 
 def views(source: Source) -> Iterator[View]:
-    """Views to be read whole, newest first; only reading one shows whether its image is sound."""
+    """Yield the candidate views, newest first. Only reading a view completely shows whether its image is intact."""
     for zxid in candidates(source):
         for view in source.views(zxid):
             if view.zxid == zxid:
@@ -70,7 +70,7 @@ def views(source: Source) -> Iterator[View]:
 
 
 def left_out(source: Source, saved_zxid: int) -> LeftOut:
-    """What a source holds after `saved_zxid`."""
+    """Summarise what the source holds after `saved_zxid`."""
     paths: set[bytes] = set()
     segments = txns = last_zxid = 0
     for segment in source.segments(saved_zxid, (1 << 63) - 1):

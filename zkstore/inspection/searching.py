@@ -20,10 +20,10 @@ Matches = Callable[[bytes], object]
 
 
 def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = False) -> Matches:
-    """Whether a path is meant.
+    """Return a predicate that matches paths. Raises StorageError for an invalid regex.
 
-    A pattern with a slash is for the whole path, one without for the name; `*`, `?` and `[...]` as in a shell, though
-    `*` passes slashes; without any of them the pattern may stand anywhere. Raises StorageError for a wrong regex.
+    `*`, `?` and `[...]` work as in a shell, except that `*` also matches slashes. A glob with a slash must match the
+    whole path, and one without must match the name. A pattern without wildcards matches anywhere in the path.
     """
     flags = re.IGNORECASE if ignores_case else 0
     if is_regex:
@@ -37,7 +37,7 @@ def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = F
 
 
 def data_matcher(pattern: str, *, is_fixed: bool = False, ignores_case: bool = False) -> Matches:
-    """Whether data has a match of the regular expression, or this very text. Raises StorageError for a wrong regex."""
+    """Return a predicate that searches data for a regex or a fixed string. Raises StorageError for an invalid regex."""
     flags = re.MULTILINE | (re.IGNORECASE if ignores_case else 0)
     return _matcher(re.escape(pattern) if is_fixed else pattern, flags)
 
@@ -45,7 +45,7 @@ def data_matcher(pattern: str, *, is_fixed: bool = False, ignores_case: bool = F
 def find(
     view: View, below: bytes, after: bytes | None, matches: Matches, progress: Counting
 ) -> Iterator[tuple[bytes, bytes]]:
-    """The znodes whose path matches, as (path, record)."""
+    """Yield (path, record) for each znode whose path matches."""
     for rows in view.slices(below, after):
         for row in rows:
             if matches(row[0]):
@@ -56,7 +56,7 @@ def find(
 def grep(
     view: View, below: bytes, after: bytes | None, matches: Matches, progress: Counting
 ) -> Iterator[tuple[bytes, bytes]]:
-    """The znodes whose data matches, as (path, record)."""
+    """Yield (path, record) for each znode whose data matches."""
     for rows in view.slices(below, after):
         for path, record in rows:
             (length,) = unpack_int32(record)
@@ -66,17 +66,17 @@ def grep(
 
 
 def _matcher(pattern: str, flags: int) -> Matches:
-    """Whether a match of the regular expression is somewhere in some bytes. Raises StorageError for a wrong one.
+    r"""Return a function that searches bytes for a regex. Raises StorageError if the regex is invalid.
 
-    What is text is searched as such, so that a letter is one character, however many bytes it takes. ASCII, as most is,
-    need not be decoded for that. Other data is searched as bytes, and so is all data if the pattern names bytes, as in
-    `\\xff`.
+    Valid UTF-8 is searched as text, so that a multi-byte letter is one character. ASCII, the common case, needs no
+    decoding for that. Other data is searched as bytes, and so is all data if the pattern has a byte escape such as
+    `\xff`.
     """
     try:
         in_text = re.compile(pattern, flags)
     except re.error as error:
-        raise StorageError(f"{pattern!r} is no regular expression ({error})") from error
-    in_bytes = _in_bytes(pattern, flags)
+        raise StorageError(f"{pattern!r} is not a regular expression ({error})") from error
+    in_bytes = _compile_for_bytes(pattern, flags)
     if in_bytes is None:
         return lambda content: in_text.search(content.decode("utf-8", "surrogateescape"))
     if _BYTE in pattern:
@@ -84,7 +84,7 @@ def _matcher(pattern: str, flags: int) -> Matches:
     is_ascii = pattern.isascii()
 
     def matches(content: bytes) -> object:
-        """The match, or None."""
+        """Return the match, or None."""
         if is_ascii and content.isascii():
             return in_bytes.search(content)
         try:
@@ -95,9 +95,11 @@ def _matcher(pattern: str, flags: int) -> Matches:
     return matches
 
 
-def _in_bytes(pattern: str, flags: int) -> re.Pattern[bytes] | None:
-    """The same regular expression for bytes; None where it makes sense for text only, as `\\u4e2d` does. What was typed
-    in another encoding than UTF-8 is searched as the bytes that came."""
+def _compile_for_bytes(pattern: str, flags: int) -> re.Pattern[bytes] | None:
+    r"""Compile the regex for bytes, or return None if it is valid only for text, as `\u4e2d` is.
+
+    A pattern that was typed in another encoding than UTF-8 matches its original bytes.
+    """
     try:
         return re.compile(pattern.encode("utf-8", "surrogateescape"), flags)
     except (re.error, UnicodeEncodeError):

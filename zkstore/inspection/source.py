@@ -1,12 +1,12 @@
-"""A tree and its history, opened for reading: a data directory, one snapshot, a backup.
+"""Opens a data directory, a snapshot or a backup, to read its tree and its history.
 
     with open_source(Path("data")) as source:
         view = source.view(source.resolve("2h ago"))
         for path, record in view.znodes(below=b"/app"): ...
         for zxid, txn in source.txns(): ...
 
-Nothing is written, locked or mapped, so a server may be running on the directory; if the server overwrites what is
-being read, that is noticed and it is read again.
+Nothing is written, locked or mapped, so a server may be running on the directory. If the server overwrites data during
+a read, the reader detects that and retries.
 """
 
 from __future__ import annotations
@@ -31,14 +31,13 @@ from zkstore.wire.segment import Segment
 if TYPE_CHECKING:
     from zkstore.inspection.roll_forward import Destination
 
-_AHEAD_MAX = 64
-_CLOCKS_DIFFER_MS = 60_000
-"""How far ahead a time may lie that was read from another machine's clock."""
+_READ_AHEAD_MAX = 64
+_CLOCK_SKEW_MS = 60_000
+"""How far in the future a time may be, to allow for clock skew between machines."""
 
 
 def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
-    """Open a data directory, a snapshot or a backup. Raises StorageErrors that say what was found instead, and what to
-    do."""
+    """Open a data directory, a snapshot or a backup. For anything else, raise a StorageError that says what it is."""
     try:
         return _open(path, log_directory)
     except PermissionError as error:
@@ -60,11 +59,11 @@ def _open(path: Path, log_directory: Path | None) -> Source:
 
 
 class Source:
-    """An open source; made by `open_source`.
+    """An open data directory, snapshot or backup, created by `open_source`.
 
     Attributes:
-        facts: what is known without reading on.
-        damage: what could not be read so far; grows while reading.
+        info: the summary that was gathered when it was opened.
+        damage: the errors found so far. The list grows during reads.
     """
 
     def __init__(
@@ -93,8 +92,10 @@ class Source:
     # --- the tree -----------------------------------------------------------------------------------
 
     def view(self, zxid: int | None = None) -> View:
-        """The tree as of exactly that zxid; None for the newest there is. Raises StorageError where that is not to be
-        seen any more, or cannot be read."""
+        """Return the tree at exactly `zxid`, or the newest tree for None.
+
+        Raises StorageError if the history does not cover that zxid, or cannot be read.
+        """
         wanted = self.facts.end.zxid if zxid is None else zxid
         if wanted > self.facts.end.zxid:
             raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
@@ -107,8 +108,10 @@ class Source:
         return view
 
     def views(self, zxid: int) -> Iterator[View]:
-        """The same tree from each image that may lead to it, the newest image first; what cannot be read of them goes
-        to `damage`. This is for a caller that distrusts an image even though it can be read."""
+        """Yield the tree at `zxid` once for each image that may lead to it, starting with the newest image.
+
+        This is for a caller that distrusts an image even though it can be opened. Errors go to `damage`.
+        """
         start = self.facts.start.zxid
         for at, opener in self._images:
             if at != zxid and not start <= at <= zxid:
@@ -125,7 +128,7 @@ class Source:
             yield view
 
     def lead(self, begin_zxid: int, end_zxid: int) -> Destination:
-        """Where the log leads from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
+        """Replay the log from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
         from zkstore.inspection.roll_forward import roll_forward  # It imports sqlite3, which few callers need.
 
         opener = next(opener for at, opener in self._images if at == begin_zxid)
@@ -138,21 +141,23 @@ class Source:
     # --- history --------------------------------------------------------------------------------------
 
     def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
-        """The segments that hold the zxids after `after_zxid` up to `up_to_zxid`, oldest first, from as far back as
-        history reaches. What is damaged is passed over and goes to `damage`."""
+        """Yield the segments that hold the zxids after `after_zxid` up to `up_to_zxid`, oldest first.
+
+        The range is clipped to the history. Damaged segments are skipped and reported in `damage`.
+        """
         if self._log is None:
             return
         end = self.facts.end.zxid if up_to_zxid is None else up_to_zxid
         yield from self._log.segments(max(after_zxid, self.facts.start.zxid), end, damage=self.damage)
 
     def segments_back(self, from_zxid: int | None = None) -> Iterator[Segment]:
-        """The segments from the one that holds `from_zxid` on, or the newest, to older ones; up to a damaged one."""
+        """Yield segments backwards from the one that holds `from_zxid`, or from the newest. Stop at a damaged one."""
         zxid = self.facts.end.zxid if from_zxid is None else from_zxid
-        ahead: list[Segment] = []  # the next one is the last
+        ahead: list[Segment] = []  # the read-ahead buffer; the next segment is at its end
         count = 1
         while self._log is not None and zxid > self.facts.start.zxid:
             if ahead and ahead[-1].last_zxid != zxid:
-                ahead.clear()  # something is missing there
+                ahead.clear()  # There is a gap.
             segment = ahead.pop() if ahead else None
             if segment is None:
                 try:
@@ -164,19 +169,20 @@ class Source:
                 return
             yield segment
             zxid = segment.prev_zxid
-            if not ahead and zxid > self.facts.start.zxid:  # to find each by itself takes far longer than to read on
+            # Read ahead, because a scan is much faster than one lookup per segment.
+            if not ahead and zxid > self.facts.start.zxid:
                 ahead = [*self._log.segments(max(zxid - count, self.facts.start.zxid), zxid, damage=[])]
-                count = min(2 * count, _AHEAD_MAX)
+                count = min(2 * count, _READ_AHEAD_MAX)
 
     def follow(self, origins: OriginNotes, segment: Segment) -> None:
-        """Read a segment's notes; what cannot be read goes to `damage`."""
+        """Pass a segment to `origins`. An error goes to `damage`."""
         try:
             origins.follow(segment)
         except DamageError as error:
             self.damage.append(error)
 
     def origins(self, wanted: Collection[int] | None = None, up_to_zxid: int | None = None) -> OriginNotes:
-        """Where clients wrote from, as far as the log tells up to that zxid; of the sessions `wanted`, or of all."""
+        """Return the origins of the sessions in `wanted`, or of all sessions, from the log up to `up_to_zxid`."""
         origins = OriginNotes(wanted)
         if up_to_zxid != 0:
             for segment in self.segments(0, up_to_zxid):
@@ -191,11 +197,11 @@ class Source:
         containing: bytes | None = None,
         origins: OriginNotes | None = None,
     ) -> Iterator[tuple[int, Txn]]:
-        """The txns after `after_zxid` up to `up_to_zxid` with their zxids, oldest first.
+        """Yield (zxid, txn) for the txns after `after_zxid` up to `up_to_zxid`, oldest first.
 
-        `containing` passes over segments without these bytes (a path; a session's id in msgpack), which is quick. Of
-        those that have them, all txns come. What is damaged is passed over and goes to `damage`. `origins`, which is as
-        of `after_zxid`, is kept in step.
+        `containing` is a fast prefilter: segments without these bytes (a path, or a session id in msgpack) are skipped,
+        and all txns of the others are yielded. Damaged segments are skipped and reported in `damage`. `origins` must be
+        as of `after_zxid`, and is updated along the way.
         """
         end = self.facts.end.zxid if up_to_zxid is None else up_to_zxid
         for segment in self.segments(after_zxid, end):
@@ -215,13 +221,13 @@ class Source:
                     if after_zxid < zxid <= end:
                         yield zxid, txn
 
-    # --- moments ----------------------------------------------------------------------------------------
+    # --- points in time ---------------------------------------------------------------------------------
 
     def moment(self, text: str | None) -> int:
-        """As `resolve`; None means the newest tree.
+        """Like `resolve`, but None means the newest tree.
 
-        Raises StorageError, too, if the newest tree is not known: a data directory without its log may lack its
-        newest writes, and a copy of it would lack them without a word.
+        Raises StorageError if the newest tree is unknown. A data directory without its log may lack the newest writes,
+        and a copy of it would silently lose them.
         """
         if text is not None:
             return self.resolve(text)
@@ -235,51 +241,63 @@ class Source:
         return newest
 
     def resolve(self, text: str) -> int:
-        """The zxid that a text means: itself, or that of the last txn at or before a time (`moments`).
+        """Parse a zxid or a time (`time_parsing`). For a time, return the zxid of the last txn at or before it.
 
-        Raises StorageError where it cannot be understood, or lies before history, or ahead.
+        Raises StorageError if the text is invalid, or if the time is before the history or in the future.
         """
-        return self._resolve(text, moments.last_ms_of, may_lie_ahead=False)
+        return self._resolve(text, moments.last_ms_of, allows_future=False)
 
     def resolve_until(self, text: str) -> int:
-        """As `resolve`, for where a span ends: it may end later than now."""
-        return self._resolve(text, moments.last_ms_of, may_lie_ahead=True)
+        """Like `resolve`, for the end of a range, which may be in the future."""
+        return self._resolve(text, moments.last_ms_of, allows_future=True)
 
     def resolve_since(self, text: str) -> int:
-        """As `resolve`, for where a span begins. A time before the first txn ever is 0, when there was nothing yet:
-        "the last two hours" of a server that is one hour old means everything."""
-        return self._resolve(text, moments.time_ms_of, may_lie_ahead=False, may_lie_before=self.facts.start.zxid == 0)
+        """Like `resolve`, for the start of a range. A time before the very first txn resolves to 0.
+
+        So "the last two hours" of a server that is one hour old means everything.
+        """
+        return self._resolve(
+            text, moments.time_ms_of, allows_future=False, allows_before_history=self.facts.start.zxid == 0
+        )
 
     def _resolve(
-        self, text: str, time_ms_of: Callable[[str, int], int], *, may_lie_ahead: bool, may_lie_before: bool = False
+        self,
+        text: str,
+        time_ms_of: Callable[[str, int], int],
+        *,
+        allows_future: bool,
+        allows_before_history: bool = False,
     ) -> int:
         zxid = moments.zxid_of(text)
         if zxid is not None:
             return zxid
         now_ms = moments.now_ms()
         time_ms = time_ms_of(text, now_ms)
-        if time_ms > max(now_ms + _CLOCKS_DIFFER_MS, self.facts.last_time_ms or 0) and not may_lie_ahead:
+        if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.facts.last_time_ms or 0) and not allows_future:
             now = directory_facts.time_text(now_ms)
             raise StorageError(
                 f"{text!r} is {directory_facts.time_text(time_ms)}, and that is in the future: it is {now}"
             )
         zxid_then = self.zxid_at(time_ms)
-        if zxid_then is None and not may_lie_before:
-            raise StorageError(f"{directory_facts.time_text(time_ms)} lies before history: {self._reach_text()}")
+        if zxid_then is None and not allows_before_history:
+            raise StorageError(
+                f"{directory_facts.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
+            )
         return zxid_then or 0
 
     def zxid_at(self, time_ms: int) -> int | None:
-        """The last txn at or before a time, by the leaders' clocks; None where that lies before history."""
+        """Return the last zxid at or before a time, by the leaders' clocks, or None if that is before the history."""
         log, first = self._log, self.facts.first_time_ms
         if log is None or first is None:
-            raise StorageError(f"there is no log here, so nothing is known of times. Name a zxid{self.elsewhere}")
+            raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.elsewhere}")
         last = self.facts.last_time_ms
         if last is not None and time_ms >= last:
-            return self.facts.end.zxid  # whatever the clocks said before: some servers start ahead of their time
+            # Ignore earlier timestamps, because some servers start with a clock that is ahead.
+            return self.facts.end.zxid
         if time_ms < first:
             return None
         low, high = self.facts.start.zxid + 1, self.facts.end.zxid
-        while low < high:  # the last segment that begins at or before that time
+        while low < high:  # Find the last segment that starts at or before that time.
             middle = (low + high + 1) // 2
             segment = log.holding(middle)
             if segment is None or segments_.txns(segment)[0].time_ms <= time_ms:
@@ -296,17 +314,21 @@ class Source:
         return latest_zxid
 
     def time_ms_at(self, zxid: int) -> int | None:
-        """When a txn was proposed, by the leader's clock; None where the log does not hold it."""
+        """Return when a txn was proposed, by the leader's clock, or None if the log does not have it."""
         if self._log is None or not self.facts.start.zxid < zxid <= self.facts.end.zxid:
             return None
         return directory_facts.time_ms_at(self._log, zxid)
 
     @property
     def elsewhere(self) -> str:
-        """A hint for a moment that is not here: the history before a gap lies in a directory of its own."""
-        return f". What was before a gap is in {' and '.join(map(str, self.facts.pasts))}" if self.facts.pasts else ""
+        """A hint for error messages that names the archives with the history from before a gap, or ""."""
+        return (
+            f". The history from before a gap is in {' and '.join(map(str, self.facts.pasts))}"
+            if self.facts.pasts
+            else ""
+        )
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _end_text(self) -> str:
         last = self.facts.last_time_ms
@@ -323,4 +345,4 @@ class Source:
         ]
         first = self.facts.first_time_ms
         since = "" if first is None else f"; the log begins at {directory_facts.time_text(first)}"
-        return f"history reaches over {' and '.join(places)}{since}{self.elsewhere}"
+        return f"history covers {' and '.join(places)}{since}{self.elsewhere}"

@@ -1,4 +1,4 @@
-"""What a path is: a data directory, an image of a tree, a backup, or something that people take for one of these."""
+"""Detects whether a path is a data directory, a tree image or a backup, and explains common mistakes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _APACHE_FILES: Final = {
     b"ZKSN": "a snapshot of an Apache ZooKeeper server",
     b"ZKLG": "a log of an Apache ZooKeeper server",
 }
-_KINDS: Final = {
+_ARCHIVES: Final = {
     b"\x1f\x8b": "a gzip archive",
     b"\x28\xb5\x2f\xfd": "a zstd archive",
     b"PK\x03\x04": "a zip archive",
@@ -27,14 +27,14 @@ _KINDS: Final = {
 _TAR: Final = b"ustar"
 _TAR_AT: Final = 257
 _EXPORT: Final = re.compile(rb'\s*\{\s*"format"\s*:\s*"zkstore tree"')
-_BEGIN_BYTES: Final = 512
-_BEGUN: Final = frozenset({"lock", "log", "opening", "myid"})
-_IMPORT: Final = "Import it with `zkstore import`, then inspect the new directory"
-_NAME_IT: Final = "Name a zkstore data directory, one of its snapshots, or a backup"
+_HEAD_BYTES: Final = 512
+_UNINITIALISED_NAMES: Final = frozenset({"lock", "log", "opening", "myid"})
+_IMPORT_ADVICE: Final = "Import it with `zkstore import`, then inspect the new directory"
+_PATH_ADVICE: Final = "Name a zkstore data directory, one of its snapshots, or a backup"
 
 
 class SourceKind(Enum):
-    """What can be opened."""
+    """The kinds of path that can be opened."""
 
     DIRECTORY = "data directory"
     IMAGE = "image"
@@ -42,7 +42,10 @@ class SourceKind(Enum):
 
 
 def recognise(path: Path, backup_magic: bytes | None, log_directory: Path | None) -> tuple[SourceKind, Path]:
-    """What a path is, and where that begins (which differs for a path into it). Raises DirectoryUnusableError."""
+    """Return the kind of source at `path`, and its root. Raises DirectoryUnusableError.
+
+    The root differs from `path` if that names a file within the source.
+    """
     try:
         if path.is_dir():
             return _directory(path, log_directory)
@@ -54,7 +57,7 @@ def recognise(path: Path, backup_magic: bytes | None, log_directory: Path | None
         ) from error
     refuse_lost_link(path)
     near = next((parent for parent in path.absolute().parents if parent.is_dir()), Path("/"))
-    advice = f"There is {near}, though. {_NAME_IT}" if near != Path("/") else _NAME_IT
+    advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
     raise DirectoryUnusableError("there is no such file or directory", where=path, advice=advice)
 
 
@@ -65,29 +68,35 @@ def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path
         return SourceKind.DIRECTORY, path
     if "data.mdb" in names:
         if "generation" in names:
-            raise _other(
+            raise _unusable(
                 path, "this is the log of a data directory", f"Name the directory itself: {path.absolute().parent}"
             )
         return SourceKind.IMAGE, path
     if has_apaches_data(path):
-        raise _other(path, "this directory holds the data of an Apache ZooKeeper server (version-2/)", _IMPORT)
+        raise _unusable(
+            path, "this directory holds the data of an Apache ZooKeeper server (version-2/)", _IMPORT_ADVICE
+        )
     if any(name.startswith(("snapshot.", "log.")) for name in names):
-        raise _other(path, "this directory holds snapshots and logs of an Apache ZooKeeper server", _IMPORT)
+        raise _unusable(path, "this directory holds snapshots and logs of an Apache ZooKeeper server", _IMPORT_ADVICE)
     if path.name == "snapshots" and _has_environment(locate(path.absolute().parent)):
-        raise _other(path, "these are the snapshots of a data directory", "Name one of them, or the directory itself")
+        raise _unusable(
+            path, "these are the snapshots of a data directory", "Name one of them, or the directory itself"
+        )
     if not names:
-        raise _other(path, "this directory is empty", _NAME_IT)
-    if "lock" in names and names <= _BEGUN:
-        raise _other(path, "a server only began to make a data directory here: there is nothing in it yet", _NAME_IT)
+        raise _unusable(path, "this directory is empty", _PATH_ADVICE)
+    if "lock" in names and names <= _UNINITIALISED_NAMES:
+        raise _unusable(
+            path, "a server only began to make a data directory here: there is nothing in it yet", _PATH_ADVICE
+        )
     shown = ", ".join(sorted(names)[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-    raise _other(path, f"this is no data directory; it holds {shown}", _NAME_IT)
+    raise _unusable(path, f"this is not a data directory; it holds {shown}", _PATH_ADVICE)
 
 
 def _file(path: Path, backup_magic: bytes | None) -> tuple[SourceKind, Path]:
     if not path.is_file():
-        raise _other(path, "this is neither a directory nor an ordinary file", _NAME_IT)
+        raise _unusable(path, "this is neither a directory nor an ordinary file", _PATH_ADVICE)
     with path.open("rb") as content:
-        head = content.read(_BEGIN_BYTES)
+        head = content.read(_HEAD_BYTES)
     if backup_magic is not None and head.startswith(backup_magic):
         return SourceKind.BACKUP, path
     if path.name == "data.mdb":
@@ -95,32 +104,32 @@ def _file(path: Path, backup_magic: bytes | None) -> tuple[SourceKind, Path]:
     if path.name == "format" and _has_environment(locate(path.absolute().parent)):
         return SourceKind.DIRECTORY, path.absolute().parent
     if what := apache_file(head):
-        raise _other(path, f"this is {what}", _IMPORT)
+        raise _unusable(path, f"this is {what}", _IMPORT_ADVICE)
     if what := archive(head):
-        raise _other(path, f"this is {what}", "Unpack it first")
+        raise _unusable(path, f"this is {what}", "Unpack it first")
     if _EXPORT.match(head.removeprefix(codecs.BOM_UTF8)):
-        raise _other(path, "this is a tree in JSON lines", "Make a data directory of it with `zkstore import`")
+        raise _unusable(path, "this is a tree in JSON lines", "Make a data directory of it with `zkstore import`")
     if not head:
-        raise _other(path, "this file is empty", _NAME_IT)
+        raise _unusable(path, "this file is empty", _PATH_ADVICE)
     what = "a text file" if head.isascii() and b"\0" not in head else "a file of another program"
-    raise _other(path, f"this is {what}", _NAME_IT)
+    raise _unusable(path, f"this is {what}", _PATH_ADVICE)
 
 
 def apache_file(head: bytes) -> str:
-    """Which kind of Apache's files begins with these bytes; "" for none."""
+    """Describe the kind of Apache file that starts with these bytes, or return ""."""
     return next((what for magic, what in _APACHE_FILES.items() if head.startswith(magic)), "")
 
 
 def archive(head: bytes) -> str:
-    """Which kind of archive begins with these bytes; "" for none."""
+    """Describe the kind of archive that starts with these bytes, or return ""."""
     if head[_TAR_AT:].startswith(_TAR):
         return "a tar archive"
-    return next((what for magic, what in _KINDS.items() if head.startswith(magic)), "")
+    return next((what for magic, what in _ARCHIVES.items() if head.startswith(magic)), "")
 
 
 def _has_environment(layout: DataDirectory) -> bool:
     return any((place / "data.mdb").exists() for place in (layout.log, layout.tree))
 
 
-def _other(path: Path, what: str, advice: str) -> DirectoryUnusableError:
+def _unusable(path: Path, what: str, advice: str) -> DirectoryUnusableError:
     return DirectoryUnusableError(what, where=path, advice=advice)

@@ -1,4 +1,4 @@
-"""Txns for people and programs: which ones concern a path or a session, and what each says."""
+"""Lists the txns that concern a path or a session, and extracts their fields for display."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ NAMES: Final = {
     CREATE_OVERFLOWING: "create",
 }
 
-_TOLD_EVERY: Final = 4096
+_PROGRESS_INTERVAL: Final = 4096
 
 
 def listed(
@@ -60,20 +60,20 @@ def listed(
     origins: OriginNotes | None = None,
     progress: Counting,
 ) -> Iterator[tuple[int, Txn]]:
-    """The txns after `after_zxid` that concern `path` or what lies below it, or that a session asked for.
+    """Yield the txns after `after_zxid`, filtered by the subtree `path` and by `session_id`.
 
-    `origins`, which is as of `after_zxid`, is kept in step.
+    `origins` must be as of `after_zxid`, and is updated along the way.
     """
     containing = None
     below = None if path is None else path + b"/" if path != ROOT else ROOT
-    if below is not None and not (CONFIG + b"/").startswith(below):  # a change of members does not name its znode
+    if below is not None and not (CONFIG + b"/").startswith(below):  # A reconfig txn does not contain its znode's path.
         containing = path
     elif session_id is not None:
         containing = msgpack.packb(session_id)
     count = 0
     for zxid, txn in source.txns(after_zxid, up_to_zxid, containing=containing, origins=origins):
         count += 1
-        if count == _TOLD_EVERY:
+        if count == _PROGRESS_INTERVAL:
             progress(count)
             count = 0
         if session_id is not None and txn.session_id != session_id:
@@ -83,7 +83,7 @@ def listed(
 
 
 def fields_of(txn: Txn) -> dict[str, Any]:
-    """What a txn says beside who asked and when; paths and data as bytes."""
+    """Return a txn's fields, except for its session and time. Paths and data stay bytes."""
     if isinstance(txn, CreateTxn):
         return {"path": txn.path, "data": txn.data, "acl": txn.acl, "owner": txn.owner}
     if isinstance(txn, SetDataTxn):

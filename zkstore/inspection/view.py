@@ -1,9 +1,9 @@
-"""The whole tree as of one zxid: an image, and over it what the log changes since.
+"""The whole tree at one zxid: a tree image, plus an overlay with the log's changes since.
 
-Znodes come in the order of their paths as bytes, in slices, and nothing but the overlay is in memory. Where an image
-turns out to be damaged, or a running server has written it anew, the next older one goes on at the same path, with a
-longer overlay over it, so that what comes is of the same zxid all the same. Only if there is no older image is damage
-skipped and reported.
+Znodes are yielded in slices, sorted by the bytes of their paths, and only the overlay is held in memory. If the image
+turns out to be damaged, or a running server overwrites it, the view falls back to an older image with a larger overlay.
+It resumes at the same path, so all results are still of the same zxid. Damage is skipped and reported only if there is
+no older image.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 
 Opener = Callable[[], Image]
-"""Opens an image, anew at each call."""
+"""Opens a tree image. Each call opens it again."""
 
 _FEW_LEAVES: Final = 4
 _ATTEMPTS: Final = 5
 
 
 class View:
-    """The tree as of `zxid`; made by `Source.view`.
+    """The tree at `zxid`, created by `Source.view`.
 
     Attributes:
-        zxid: what it is as of. Less than was asked for where the log is damaged on the way there.
-        digest: the tree's, carried on from the image's.
-        sessions: all that live then.
-        base: the image that it stands on, the newest one that can be used.
-        overlay: what differs from `base`.
-        damage: what could not be read so far; grows while znodes are read.
+        zxid: the view's zxid. It is lower than requested if the log is damaged before that point.
+        digest: the tree's digest, updated incrementally from the image's.
+        sessions: all sessions that are alive at that zxid.
+        base: the underlying image, which is the newest usable one.
+        overlay: the changes since `base`.
+        damage: the errors found so far. The list grows while znodes are read.
 
-    Raises StorageError where no image can be used.
+    Raises StorageError if no image is usable.
     """
 
     def __init__(
@@ -58,30 +58,30 @@ class View:
 
     @property
     def counts(self) -> Counts | None:
-        """How much it is; None where the image does not tell, and `count` must."""
+        """The size of the tree, or None if the image does not store it. Use `count` in that case."""
         return self.overlay.counts(self.base)
 
     @property
     def znodes_expected(self) -> int | None:
-        """How many znodes it should have, for reports of progress. A stored image knows this even without `counts`."""
+        """The expected number of znodes, for progress reports. A stored image knows it even without `counts`."""
         if isinstance(self.base, StoredImage):
             return self.base.znodes + self.overlay.change.znodes
         return None if self.counts is None else self.counts.znodes
 
     def count(self) -> Counts:
-        """How much it is, by reading all of it."""
+        """Compute the size of the tree by reading all of it."""
         znodes = data_bytes = ephemerals = 0
         for rows in self.slices():
             znodes += len(rows)
             for path, record in rows:
                 end = max(int.from_bytes(record[:4], signed=True), 0) + 4
                 data_bytes += len(path) + end - 4
-                owner = record[end + 44 : end + 52]  # of the Stat after the data
+                owner = record[end + 44 : end + 52]  # ephemeral_owner, in the Stat that follows the data
                 ephemerals += owner != b"\0\0\0\0\0\0\0\0"
         return Counts(znodes, data_bytes, ephemerals)
 
     def get(self, path: bytes) -> bytes | None:
-        """A znode's record; None where there is no such znode. Raises DamageError where it cannot be read."""
+        """Return a znode's record, or None if it does not exist. Raises DamageError if it cannot be read."""
         while True:
             if path in self.overlay.records:
                 return self.overlay.records[path]
@@ -89,13 +89,13 @@ class View:
                 return next(self.base.get_many((path,)))
             except MovedOnError as error:
                 if not self._fall_back(error):
-                    raise self._lost(error) from error
+                    raise self._overwritten_error(error) from error
             except DamageError as error:
                 if not self._fall_back(error):
                     raise
 
     def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
-        """Path to record, as `get` has it; quickest where the paths are in order."""
+        """Return the result of `get` for each path. Sorted paths are fastest."""
         changed = self.overlay.records
         try:
             same = [path for path in paths if path not in changed]
@@ -105,13 +105,13 @@ class View:
         return from_base | {path: changed[path] for path in paths if path in changed}
 
     def znodes(self, below: bytes = ROOT, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """The same as `slices`, one by one."""
+        """Like `slices`, but yield one znode at a time."""
         return chain.from_iterable(self.slices(below, after))
 
     def slices(self, below: bytes = ROOT, after: bytes | None = None) -> Iterator[Rows]:
-        """A znode and all below it as lists of (path, record), in the order of paths as bytes, those after `after`.
+        """Yield the subtree `below` as lists of (path, record), sorted by path, starting after the path `after`.
 
-        The order is not that of a drawn tree: `/a-b` stands between `/a` and `/a/b`.
+        The order is that of bytes, not depth-first: `/a-b` sorts between `/a` and `/a/b`.
         """
         if below == ROOT:
             yield from self._range(b"/" if after is None else after + b"\0", None)
@@ -124,7 +124,7 @@ class View:
         yield from self._range(start if after is None or after < start else after + b"\0", below + b"0")
 
     def children(self, path: bytes, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """The children of a znode as (name, record), in order, those after the name `after`."""
+        """Yield a znode's children as (name, record), sorted by name, starting after the name `after`."""
         prefix = join(path, b"")
         stop = prefix[:-1] + b"0" if path != ROOT else None
         start = prefix + (b"\0" if after is None else after + b"\0")
@@ -138,20 +138,20 @@ class View:
                         yield path_below[len(prefix) :], record
                         start = path_below + b"\0"
                     else:
-                        start = path_below[:slash] + b"0"  # after all that lies below this child
+                        start = path_below[:slash] + b"0"  # the first key after this child's subtree
                 if rows[-1][0].find(b"/", len(prefix)) >= 0:
-                    break  # go past it at once, in place of walking through it
+                    break  # Seek past the subtree instead of scanning it.
             else:
                 return
 
     def close(self) -> None:
-        """Close the image that the view stands on."""
+        """Close the underlying image."""
         self.base.close()
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     def _range(self, start: bytes, stop: bytes | None, *, leaves: int = SLICE_LEAVES) -> Iterator[Rows]:
-        """The znodes from `start` on and before `stop`; of all of them, the digest is compared at the end."""
+        """Yield the znodes with `start` <= path < `stop`. A scan of the whole tree also verifies the digest."""
         is_whole = start == ROOT and stop is None
         digest, damage_before = 0, len(self.damage)
         damage: list[DamageError] | None = None
@@ -165,7 +165,7 @@ class View:
                     yield rows
                     start = rows[-1][0] + b"\0"
                     if self.base is not base:
-                        break  # another reader of this view has fallen back meanwhile, and closed the image
+                        break  # Another reader of this view has fallen back to another image, and closed this one.
                 else:
                     is_done = True
             except DamageError as error:
@@ -173,7 +173,7 @@ class View:
                     damage = self.damage
             except MovedOnError as error:
                 if not self._fall_back(error):
-                    raise self._lost(error) from error
+                    raise self._overwritten_error(error) from error
         if is_whole and len(self.damage) == damage_before:
             digest += sum(session_digest(number, session) for number, session in self.sessions.items())
             if digest & DIGEST_MASK != self.digest:
@@ -198,24 +198,24 @@ class View:
         if at < end and (rest := [(path, record) for path in paths[at:end] if (record := records[path]) is not None]):
             yield rest
 
-    def _lost(self, error: MovedOnError) -> StorageError:
+    def _overwritten_error(self, error: MovedOnError) -> StorageError:
         return StorageError(
             f"the running server has replaced this while it was read, and no snapshot is left that leads to"
-            f" {self.zxid:#x}; what came so far is right as of then",
+            f" {self.zxid:#x}; the output so far is correct for that zxid",
             where=error.where,
             advice="Try again, or look at a snapshot",
         )
 
     def _fall_back(self, error: DamageError | MovedOnError) -> bool:
-        """Stand on another image from now on; False if there is none that leads to the same zxid."""
+        """Switch to another image, or return False if none leads to the same zxid."""
         if isinstance(error, DamageError):
             self.damage.append(error)
             bases = self._bases[1:]
         else:
-            bases = self._bases  # the checkpoint as it is now may do
+            bases = self._bases  # The checkpoint may be usable in its new state.
         while bases:
             self._bases = bases
-            attempt = self._try(bases[0], self.zxid)
+            attempt = self._try_base(bases[0], self.zxid)
             if attempt is not None:
                 self.base.close()
                 self.base, self.overlay = attempt
@@ -225,11 +225,12 @@ class View:
 
     def _first_base(self, zxid: int) -> tuple[Image, Overlay]:
         for number, opener in enumerate(self._bases):
-            attempt = self._try(opener, zxid, is_short_allowed=True)
+            attempt = self._try_base(opener, zxid, is_short_allowed=True)
             if attempt is not None:
                 self._bases = self._bases[number:]
                 return attempt
-        for number, opener in enumerate(self._bases):  # what is damaged is met where the log was to be applied to it
+        # No image could be combined with the log, so use one without an overlay.
+        for number, opener in enumerate(self._bases):
             try:
                 image = opener()
                 self._bases = self._bases[number:]
@@ -241,7 +242,7 @@ class View:
             + "".join(f". {error}" for error in self.damage[:3])
         )
 
-    def _try(self, opener: Opener, zxid: int, *, is_short_allowed: bool = False) -> tuple[Image, Overlay] | None:
+    def _try_base(self, opener: Opener, zxid: int, *, is_short_allowed: bool = False) -> tuple[Image, Overlay] | None:
         for _ in range(_ATTEMPTS):
             try:
                 image = opener()
@@ -258,7 +259,7 @@ class View:
             except DamageError as error:
                 self.damage.append(error)
                 overlay = None
-            except StorageError:  # from `overlay.GUARD`
+            except StorageError:  # raised by `overlay.GUARD`
                 image.close()
                 raise
             if overlay is None or (overlay.zxid != zxid and not is_short_allowed):

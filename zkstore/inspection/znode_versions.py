@@ -1,7 +1,7 @@
-"""Every version of one znode that a source's log still has, and the lives of the sessions behind them.
+"""Lists every version of one znode that is still in a source's log, and the lifetimes of the sessions that wrote them.
 
-Most segments do not hold the znode's path, and are passed over as bytes; the others are followed from the oldest tree
-that can be seen. A znode deleted and created anew is another one: its czxid says which is meant.
+The scan starts at the oldest readable tree, and skips segments whose bytes do not contain the path. A znode that was
+deleted and created again is a different znode, with a different czxid.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ _ARRAY_OF_6: Final = 0x96
 
 
 class What(Enum):
-    """What happened to a znode."""
+    """The kind of change to a znode."""
 
-    FOUND = "found"  # it was there when history begins
+    FOUND = "found"  # The znode already existed at the start of the history.
     CREATED = "created"
     DATA = "data"
     ACL = "acl"
@@ -54,21 +54,21 @@ class What(Enum):
 
 
 class Version(NamedTuple):
-    """One thing that happened to a znode.
+    """One change to a znode.
 
     Attributes:
-        zxid: of the txn.
-        time_ms: by the leader's clock; None of what was found, where the log does not hold it.
-        session_id: of the client that asked; 0 for the server itself.
-        what: what happened.
-        czxid: of the znode that it happened to.
-        version: of its data afterwards.
-        data, was: its data afterwards, and before.
-        acl, acl_was: likewise.
-        owner: the session whose ephemeral znode it is; 0 for others.
-        part, parts: of a txn of several changes, which one (from 1) and of how many; 0 for a txn of its own.
-        ends_session: it went because its session ended.
-        child: the child's name, where it is about a child.
+        zxid: the txn that made the change.
+        time_ms: the txn's time by the leader's clock, or None for a FOUND znode that no txn wrote.
+        session_id: the session that made the request, or 0 for the server itself.
+        what: the kind of change.
+        czxid: the czxid of the znode that was changed.
+        version: the data version after the change.
+        data, was: the data after and before the change.
+        acl, acl_was: the ACL after and before the change.
+        owner: the session that owns an ephemeral znode, or 0.
+        part, parts: the position in a multi, counted from 1, and the multi's size. Both are 0 for other txns.
+        ends_session: the znode was deleted because its session ended.
+        child: the child's name, if a child was created or deleted.
     """
 
     zxid: int
@@ -89,7 +89,7 @@ class Version(NamedTuple):
 
 
 class SessionLife(NamedTuple):
-    """What is known of a session. 0 and None where the log does not hold it."""
+    """When a session was opened and closed. A field is 0 or None if the log does not have that event."""
 
     session_id: int
     opened_zxid: int = 0
@@ -100,7 +100,7 @@ class SessionLife(NamedTuple):
     is_alive: bool = False
 
 
-class _PastZnode(NamedTuple):
+class _ZnodeState(NamedTuple):
     czxid: int
     version: int
     data: bytes | None
@@ -108,8 +108,8 @@ class _PastZnode(NamedTuple):
     owner: int
 
 
-class _Piece(NamedTuple):
-    """One change out of a txn, with its place there."""
+class _Operation(NamedTuple):
+    """One operation of a txn, with its position in a multi."""
 
     txn: Txn
     part: int
@@ -124,19 +124,19 @@ def versions(
     has_children: bool = False,
     origins: OriginNotes | None = None,
 ) -> Iterator[Version]:
-    """All that happened to a znode, oldest first; with `has_children`, also that children came and went.
+    """Yield all changes to a znode, oldest first. With `has_children`, include created and deleted children.
 
-    `origins`, as of `begin_of`, is kept in step. Nothing comes where the znode was never there. Raises StorageError
-    where no tree can be seen.
+    `origins` must be as of `history_start`, and is updated along the way. Yields nothing if the znode never existed.
+    Raises StorageError if no tree can be read.
     """
     end = source.facts.end.zxid if up_to_zxid is None else up_to_zxid
     begin = begin_of(source)
     if end < begin:
-        raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} lies before it")
+        raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} is before that")
     znode = None
     record = source.view(begin).get(path)
     if record is not None:
-        znode = _of(record)
+        znode = _state_of(record)
         stat = records_.stat_of(record)
         time_ms = stat.mtime_ms if stat.mzxid else None
         yield Version(
@@ -145,28 +145,28 @@ def versions(
         )  # fmt: skip
     needle = _needle(path, has_children=has_children)
     for zxid, txn in source.txns(begin, end, containing=needle, origins=origins):
-        for piece in _pieces(txn, path):
-            version = _version(zxid, txn, piece, znode)
+        for operation in _operations(txn, path):
+            version = _version(zxid, txn, operation, znode)
             if version is None:
                 continue
             if version.what is What.DELETED:
                 znode = None
             else:
-                znode = _PastZnode(version.czxid, version.version, version.data, version.acl, version.owner)
+                znode = _ZnodeState(version.czxid, version.version, version.data, version.acl, version.owner)
             yield version
         if has_children:
             yield from _children(zxid, txn, path, znode)
 
 
 def begin_of(source: Source) -> int:
-    """The oldest zxid from which on the log can be followed. Raises StorageError where nothing can be seen."""
+    """Return the oldest zxid from which the log can be replayed. Raises StorageError if no tree can be read."""
     if not source.facts.reach:
         raise StorageError("nothing can be seen here", where=source.facts.path)
     return source.facts.reach[-1].first_zxid
 
 
 def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | None = None) -> dict[int, SessionLife]:
-    """What is known of these sessions, as far as the log reaches. `origins`, which is of nothing yet, follows all."""
+    """Return what the log says about these sessions. `origins` must be new, and is fed all segments."""
     by_session = {session_id: SessionLife(session_id) for session_id in session_ids if session_id}
     needles = [
         bytes((array, kind)) + msgpack.packb(session_id)
@@ -179,7 +179,7 @@ def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | N
         if not any(needle in segment.data for needle in needles):
             continue
         try:
-            _follow_lives(by_session, enumerate(segments_.txns(segment), segment.first_zxid))
+            _track_lifetimes(by_session, enumerate(segments_.txns(segment), segment.first_zxid))
         except DamageError as error:
             source.damage.append(error)
     sessions = source.view().sessions
@@ -190,10 +190,10 @@ def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | N
     return by_session
 
 
-# --- inside -------------------------------------------------------------------------------------------
+# --- internals ----------------------------------------------------------------------------------------
 
 
-def _follow_lives(by_session: dict[int, SessionLife], txns: Iterable[tuple[int, Txn]]) -> None:
+def _track_lifetimes(by_session: dict[int, SessionLife], txns: Iterable[tuple[int, Txn]]) -> None:
     for zxid, txn in txns:
         life = by_session.get(txn.session_id)
         if life is None:
@@ -206,35 +206,35 @@ def _follow_lives(by_session: dict[int, SessionLife], txns: Iterable[tuple[int, 
 
 
 def _needle(path: bytes, *, has_children: bool) -> bytes | None:
-    """Bytes that every segment has that concerns it: the path as msgpack has it, with its length before it."""
+    """Return bytes that every relevant segment contains, usually the path in msgpack, or None if there are none."""
     if path == CONFIG or (path == ROOT and has_children):
-        return None  # a change of members does not name its znode, and every path begins with the root's
+        return None  # A reconfig txn does not contain its znode's path, and every path starts with the root's.
     if has_children or len(path) > _BIN8:
         return path
     needle: bytes = msgpack.packb(path)
     return needle
 
 
-def _of(record: bytes) -> _PastZnode:
+def _state_of(record: bytes) -> _ZnodeState:
     extras, stat = records_.extras_of(record), records_.stat_of(record)
     acl = OPEN_ACL if extras is None else extras.acl
-    return _PastZnode(stat.czxid, stat.version, records_.data_of(record), acl, stat.ephemeral_owner)
+    return _ZnodeState(stat.czxid, stat.version, records_.data_of(record), acl, stat.ephemeral_owner)
 
 
-def _pieces(txn: Txn, path: bytes) -> Iterator[_Piece]:
-    """Those changes of a txn that are about this znode itself."""
+def _operations(txn: Txn, path: bytes) -> Iterator[_Operation]:
+    """Yield the operations of a txn that change this znode itself."""
     if isinstance(txn, MultiTxn):
         for number, part in enumerate(txn.changes, 1):
             if part.path == path:
-                yield _Piece(part, number, len(txn.changes))
+                yield _Operation(part, number, len(txn.changes))
     elif path in paths_of(txn):
-        yield _Piece(txn, 0, 0)
+        yield _Operation(txn, 0, 0)
 
 
-def _version(zxid: int, txn: Txn, piece: _Piece, before: _PastZnode | None) -> Version | None:
-    """What a piece makes of a znode. None for a piece that does not fit, which only damage before it can bring."""
-    change = piece.txn
-    base = Version(zxid, txn.time_ms, txn.session_id, What.CREATED, zxid, 0, part=piece.part, parts=piece.parts)
+def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | None) -> Version | None:
+    """Return the version that an operation produces, or None if the znode is missing because of earlier damage."""
+    change = operation.txn
+    base = Version(zxid, txn.time_ms, txn.session_id, What.CREATED, zxid, 0, part=operation.part, parts=operation.parts)
     if isinstance(change, CreateTxn):
         acl = OPEN_ACL if change.acl is None else tuple(Acl(*entry) for entry in change.acl)
         return base._replace(data=change.data, acl=acl, owner=_session_of(change.owner))
@@ -247,18 +247,18 @@ def _version(zxid: int, txn: Txn, piece: _Piece, before: _PastZnode | None) -> V
     if isinstance(change, SetDataTxn):
         return base._replace(what=What.DATA, data=change.data, version=change.version)
     if isinstance(change, ReconfigTxn):
-        return base._replace(what=What.DATA, data=change.data, version=-1)  # as `apply.reconfig` has it
+        return base._replace(what=What.DATA, data=change.data, version=-1)  # the same as in `apply.reconfig`
     if isinstance(change, SetAclTxn):
         return base._replace(what=What.ACL, acl=tuple(Acl(*entry) for entry in change.acl))
     return base._replace(what=What.DELETED, data=None, ends_session=isinstance(change, CloseSessionTxn))
 
 
 def _session_of(owner: int) -> int:
-    """The session of a stored owner; 0 for containers and TTL znodes."""
+    """Return the session id of a stored owner, or 0 for containers and TTL znodes."""
     return 0 if owner == records_.CONTAINER_OWNER or records_.ttl_ms_of(owner) is not None else owner
 
 
-def _children(zxid: int, txn: Txn, path: bytes, znode: _PastZnode | None) -> Iterator[Version]:
+def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> Iterator[Version]:
     if znode is None:
         return
     parts = parts_of(txn)
@@ -293,9 +293,11 @@ _ASPECTS: Final = {
 
 
 def blame(versions: Iterable[Version]) -> dict[str, Version]:
-    """The last version of each aspect: "created", "data", "acl", "children", and "deleted" of what is gone; or "found"
-    for what was there before history begins. What concerned an older znode of the same path counts only where it is
-    all there is."""
+    """Return the last change to each aspect of a znode: "created", "data", "acl", "children" and "deleted".
+
+    A znode that predates the history has "found" instead of "created". Changes to an earlier znode at the same path are
+    dropped once the path is created again.
+    """
     by_aspect: dict[str, Version] = {}
     for version in versions:
         if version.what is What.FOUND:

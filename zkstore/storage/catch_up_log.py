@@ -16,12 +16,12 @@ class CatchUpLog:
 
     A damaged segment, and everything before it, is treated as purged. A learner that needs those segments gets a
     snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server
-    would be elected again, and fail again. `complain` is called once for each damaged position.
+    would be elected again, and fail again. `on_damage` is called once for each damaged position.
     """
 
-    def __init__(self, log: Log, complain: Callable[[str], None]) -> None:
+    def __init__(self, log: Log, on_damage: Callable[[str], None]) -> None:
         self._log = log
-        self._complain = complain
+        self._on_damage = on_damage
         self._damaged_zxid = 0  # the newest zxid at which damage was found
 
     @property
@@ -51,7 +51,7 @@ class CatchUpLog:
             )
         except DamageError as error:
             if zxid >= self._log.stored_start().zxid:  # Otherwise the segment has just been purged.
-                self._pass_over(error)
+                self._report_damage(error)
             return None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
@@ -61,15 +61,15 @@ class CatchUpLog:
             return self._log.read_some(after_zxid, bytes_max)
         except DamageError as error:
             if after_zxid >= self._log.stored_start().zxid:
-                self._pass_over(error)
+                self._report_damage(error)
             return []
 
-    def _pass_over(self, error: DamageError) -> None:
+    def _report_damage(self, error: DamageError) -> None:
         damaged_zxid = error.zxid or 0
         if damaged_zxid > self._damaged_zxid:
             self._damaged_zxid = damaged_zxid
-            self._complain(
-                f"{error.where}: the history is damaged at zxid {damaged_zxid:#x}. What is served is sound; servers"
-                " that lack what stands there get the whole tree. `zkstore verify` lists all damage; it goes when"
-                " history is purged, or when this server begins with an empty directory and gets all from the others"
+            self._on_damage(
+                f"{error.where}: the history is damaged at zxid {damaged_zxid:#x}. The served data is intact; servers"
+                " that need this part get a snapshot. `zkstore verify` lists all damage. It disappears when"
+                " the history is purged, or when this server starts with an empty directory and syncs from the others"
             )

@@ -1,6 +1,6 @@
 """Small JSON files that carry a checksum of their content, such as the clean-shutdown marker:
 
-    {"zxid": 17, "digest": 99, "time_ms": 1700000000000, "check": "9d2c4a07"}
+{"zxid": 17, "digest": 99, "time_ms": 1700000000000, "check": "9d2c4a07"}
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def decode(content: bytes) -> dict[str, Any]:
     if not isinstance(facts, dict):
         raise ValueError("it does not hold the expected fields")
     if facts.pop(_CHECK, None) != _checksum(facts):
-        raise ValueError("its checksum does not fit")
+        raise ValueError("its checksum does not match")
     return facts
 
 
@@ -50,7 +50,7 @@ def read_clean_note(path: Path) -> CleanNote | None:
         return None
     except (OSError, ValueError, TypeError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
-        raise DamageError(f"the note of an orderly stop cannot be read ({reason})", where=path) from error
+        raise DamageError(f"the clean-shutdown marker cannot be read ({reason})", where=path) from error
 
 
 def _checksum(facts: Mapping[str, Any]) -> str:

@@ -62,8 +62,8 @@ class Checkpoint:
         # The steps of the current batch, to be replayed if the map has to grow. They cost little memory, because the
         # tree holds nearly all of their records anyway.
         self._steps: list[Callable[[Environment], None]] = []
-        self._committed_bytes = self._waiting_bytes = 0
-        self._cost = _Cost(0)
+        self._committed_bytes = self._uncommitted_bytes = 0
+        self._cost = _BatchMemory(0)
         self._is_copy = False
 
     # --- reading ----------------------------------------------------------------------------------
@@ -89,20 +89,20 @@ class Checkpoint:
         assert self._env is None, "the checkpoint is being written"
         return image.load(self.path, self.progress)
 
-    def copy_to(self, file: Path, haste: Haste) -> int:
+    def copy_to(self, file: Path, urgency: Haste) -> int:
         """Write and sync a compacted copy, and return its CRC-32. Raises the same as `Environment.copy_to`."""
         with self._opened() as env:
-            return env.copy_to(file, haste)
+            return env.copy_to(file, urgency)
 
     # --- writing ----------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """Open the environment and begin a write batch."""
-        assert self._env is None, "a checkpoint is under way already"
+        assert self._env is None, "a checkpoint is already in progress"
         failpoints.hit("checkpoint.begin")
         self.go_back()
         self._open(self.path)
-        self._cost = _Cost(self._leaf_bytes())
+        self._cost = _BatchMemory(self._leaf_bytes())
 
     def _open(self, path: Path) -> None:
         env = Environment(path, image.DATABASES, map_bytes=self._map_bytes, syncs_batches=False)
@@ -127,19 +127,19 @@ class Checkpoint:
         new_bytes = size + min(size, len(znodes) * _PAGE_BYTES)
         pieces: Iterable[tuple[Znodes, tuple[int, int]]] = [(znodes, (len(znodes), new_bytes))]
         if self._is_copy or self._cost.total_bytes + len(znodes) * _PAGE_BYTES + new_bytes > bytes_max:
-            pieces = _pieces(znodes, min(bytes_max, _COMMIT_BYTES) // 2)
+            pieces = _chunks(znodes, min(bytes_max, _COMMIT_BYTES) // 2)
         for piece, cost in pieces:
             self._cost.add(cost)
             if self._cost.total_bytes > (min(bytes_max, _COMMIT_BYTES) if self._is_copy else bytes_max):
                 if self._is_copy:
-                    self._commit_some()
+                    self._commit_partial()
                 else:
-                    self._go_on_in_copy()
-                self._cost = _Cost(self._leaf_bytes())
+                    self._continue_in_copy()
+                self._cost = _BatchMemory(self._leaf_bytes())
                 self._cost.add(cost)
             self._write(piece)
 
-    def _go_on_in_copy(self) -> None:
+    def _continue_in_copy(self) -> None:
         """Leave the checkpoint unchanged, and replay the steps so far in a copy of its file."""
         steps = self._steps
         self.abandon()
@@ -153,15 +153,15 @@ class Checkpoint:
             self._close()
             raise
         for step in steps:
-            self._do(step)
-        self._commit_some()
+            self._run_step(step)
+        self._commit_partial()
 
     def _write(self, znodes: Znodes) -> None:
         def write(env: Environment) -> None:
             failpoints.hit("checkpoint.put", lmdb_error)
             image.write_znodes(env, self._batch, znodes)
 
-        self._do(write)
+        self._run_step(write)
 
     def put_for_good(self, znodes: Sequence[tuple[bytes, bytes]]) -> None:
         """Write znodes of a tree that is being received in full, and commit from time to time.
@@ -170,23 +170,23 @@ class Checkpoint:
         memory for a retry. Commits become rarer as the image grows, because each one rewrites pages.
         """
         self._write(znodes)
-        self._waiting_bytes += sum([len(record) for _, record in znodes])
-        if self._waiting_bytes >= min(self._committed_bytes, _COMMIT_BYTES):
-            self._commit_some()
-            self._committed_bytes += self._waiting_bytes
-            self._waiting_bytes = 0
+        self._uncommitted_bytes += sum([len(record) for _, record in znodes])
+        if self._uncommitted_bytes >= min(self._committed_bytes, _COMMIT_BYTES):
+            self._commit_partial()
+            self._committed_bytes += self._uncommitted_bytes
+            self._uncommitted_bytes = 0
 
-    def _commit_some(self) -> None:
+    def _commit_partial(self) -> None:
         """Commit the batch and begin another. This is safe only in a file that is not the checkpoint yet."""
         env = self._env
-        assert env is not None, "no checkpoint is under way"
+        assert env is not None, "no checkpoint is in progress"
 
         def commit(_: Environment) -> None:
             """Commit. This is a step like any other, because a commit needs pages too and may fill the map."""
             failpoints.hit("incoming.rows.before_commit", lmdb_error)
             self._batch.commit()
 
-        self._do(commit)
+        self._run_step(commit)
         try:
             failpoints.hit("incoming.rows.after_commit")
             env.begin_sync()
@@ -201,15 +201,15 @@ class Checkpoint:
         mark: Mark,
         sessions: dict[int, SessionRecord],
         counts: Counts | None = None,
-        haste: Haste | None = None,
+        urgency: Haste | None = None,
     ) -> None:
         """Commit and sync all changes as the tree at `mark`. Raises GivenUpError if the deadline passes first.
 
         The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed.
         """
-        if haste is None:
-            haste = Haste()
-            haste.set()
+        if urgency is None:
+            urgency = Haste()
+            urgency.set()
 
         def commit(env: Environment) -> None:
             """Write the mark in the last batch, so that it never exists without the znodes."""
@@ -221,9 +221,9 @@ class Checkpoint:
                     way_back.note(self.path, pages.way_back())
             self._batch.commit()
 
-        self._do(commit)
+        self._run_step(commit)
         try:
-            self._sync(haste)
+            self._sync(urgency)
         finally:
             self._close()
 
@@ -238,7 +238,7 @@ class Checkpoint:
         shutil.rmtree(self._copy, ignore_errors=True)
         if way_back.noted(self.path) is not None:
             try:
-                self._put_back()
+                self._apply_undo()
             except DamageError:
                 return  # `load` reports the damage, and a new checkpoint replaces this file, too.
             with translating(self._file):
@@ -253,26 +253,26 @@ class Checkpoint:
         A crash or an error leaves the old one, the new one or neither in place. In the last case, `finish_replacing`
         installs the new one.
         """
-        assert self._env is None, "a checkpoint is under way"
-        shutil.rmtree(self._doomed, ignore_errors=True)
+        assert self._env is None, "a checkpoint is in progress"
+        shutil.rmtree(self._old_path, ignore_errors=True)
         with translating(self.path):
             failpoints.hit("checkpoint.replace.before_move")
             if self.path.exists():
-                directory_moves.move(self.path, self._doomed)
+                directory_moves.move(self.path, self._old_path)
             failpoints.hit("checkpoint.replace.between")
             directory_moves.move(path, self.path)
             failpoints.hit("checkpoint.replace.before_sync")
             sync_directory(self.path.parent)
         failpoints.hit("checkpoint.replace.before_remove")
-        shutil.rmtree(self._doomed, ignore_errors=True)
+        shutil.rmtree(self._old_path, ignore_errors=True)
 
     def finish_replacing(self, path: Path) -> None:
         """Complete a `replace_by` that a crash interrupted between its two renames, if any. Raises StorageError."""
         with translating(self.path):
-            if self._doomed.exists() and not self.path.exists():
+            if self._old_path.exists() and not self.path.exists():
                 directory_moves.move(path, self.path)
                 sync_directory(self.path.parent)
-        shutil.rmtree(self._doomed, ignore_errors=True)
+        shutil.rmtree(self._old_path, ignore_errors=True)
 
     def move_to(self, path: Path) -> None:
         """Move the checkpoint's directory aside, replacing what is at the target. Raises StorageError."""
@@ -285,7 +285,7 @@ class Checkpoint:
                 sync_directory(self.path.parent)
 
     @property
-    def _doomed(self) -> Path:
+    def _old_path(self) -> Path:
         return self.path.with_name(f".{self.path.name}.doomed")
 
     # --- internals --------------------------------------------------------------------------------
@@ -301,21 +301,21 @@ class Checkpoint:
     def _leaf_bytes(self) -> int:
         """Return the size of all leaf and branch pages. A batch copies each of them at most once."""
         env = self._env
-        assert env is not None, "no checkpoint is under way"
+        assert env is not None, "no checkpoint is in progress"
         stats = [self._batch.stat(database) for database in env.databases.values()]
         return sum((stat["leaf_pages"] + stat["branch_pages"]) * stat["psize"] for stat in stats)
 
-    def _sync(self, haste: Haste) -> None:
+    def _sync(self, urgency: Haste) -> None:
         """Sync the committed batch. If that fails, the previous checkpoint remains in effect."""
         env = self._env
-        assert env is not None, "no checkpoint is under way"
+        assert env is not None, "no checkpoint is in progress"
         try:
             with translating(self._file):
                 failpoints.hit("checkpoint.finish.before_sync")
-            env.sync(haste)
+            env.sync(urgency)
         except StorageError:
             if not self._is_copy:
-                self._put_back()  # Keep the undo record: it is unknown how much of this batch is on disk.
+                self._apply_undo()  # Keep the undo record: it is unknown how much of this batch is on disk.
             raise
         if self._is_copy:  # A crash leaves the old file or the new one.
             with translating(self._file):
@@ -324,7 +324,7 @@ class Checkpoint:
         way_back.forget(self.path)
         failpoints.hit("checkpoint.finish.after_commit")
 
-    def _put_back(self) -> None:
+    def _apply_undo(self) -> None:
         with PageFile(self._file) as pages:
             taken_back, page_bytes = pages.taken_back, pages.page_bytes
         if taken_back is not None:
@@ -340,10 +340,10 @@ class Checkpoint:
         finally:
             env.close()
 
-    def _do(self, step: Callable[[Environment], None]) -> None:
+    def _run_step(self, step: Callable[[Environment], None]) -> None:
         """Run one step of the batch. If the map is full, grow it and replay all steps."""
         env = self._env
-        assert env is not None, "no checkpoint is under way"
+        assert env is not None, "no checkpoint is in progress"
         self._steps.append(step)
         left = [step]
         try:
@@ -374,7 +374,7 @@ class Checkpoint:
             shutil.rmtree(self._copy, ignore_errors=True)
 
 
-class _Cost:
+class _BatchMemory:
     """An upper bound on the memory of a write batch, in a file whose leaf and branch pages total `leaf_bytes`."""
 
     def __init__(self, leaf_bytes: int) -> None:
@@ -392,7 +392,7 @@ class _Cost:
         return min(self._znodes * _PAGE_BYTES, self._leaf_bytes) + self._new_bytes
 
 
-def _pieces(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, tuple[int, int]]]:
+def _chunks(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, tuple[int, int]]]:
     """Split the znodes into chunks that need about `bytes_max` of memory each. Yield each chunk with its cost."""
     start = new_bytes = 0
     for end, (path, record) in enumerate(znodes, 1):

@@ -37,7 +37,7 @@ from zkstore.version import VERSION
 from zkstore.wire import versions
 
 FORMAT_VERSION: Final = 1
-_GONE_OVER: Final = 2
+_UPGRADED_FORMAT: Final = 2
 """The directory's format once its ensemble has moved to a later version than the first."""
 
 _ENSEMBLE_VERSION: Final = "ensemble_version"
@@ -49,17 +49,17 @@ DRAFT: Final = ".incoming"
 _OWN_NAMES: Final = frozenset(
     {"format", "log", "tree", "tree.incoming", "tree.damaged", "snapshots", "lock", "clean", "opening", "myid"}
 )
-_REPLACED: Final = ("tree", "tree.incoming", "tree.damaged", "snapshots")
+_REPLACED_NAMES: Final = ("tree", "tree.incoming", "tree.damaged", "snapshots")
 ASIDE_PREFIX: Final = "damaged-"
 BROKEN_PREFIX: Final = "broken-"
 _APACHE: Final = "version-2"
 _APACHE_SNAPSHOT: Final = re.compile(r"snapshot\.[0-9a-f]{1,16}(?:\.gz|\.snappy)?")
 _APACHE_LOG: Final = re.compile(r"log\.[0-9a-f]{1,16}")
 _APACHE_LOG_MAGIC: Final = b"ZKLG"
-_APACHES_DATA: Final = ("snapshot.", "log.")
+_APACHE_DATA_PREFIXES: Final = ("snapshot.", "log.")
 """The prefixes of the files in which an Apache server keeps data, and of their copies."""
 
-_IN_THEM: Final = re.compile(r"\.?(?:data|lock)\.mdb.*|\.draft|[0-9a-f]{16}.*")
+_OWN_ENTRY: Final = re.compile(r"\.?(?:data|lock)\.mdb.*|\.draft|[0-9a-f]{16}.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,11 +129,11 @@ def prepare(directory: DataDirectory) -> None:
     Raises FormatTooNewError, and DirectoryUnusableError if a directory cannot be created, has a foreign file under one
     of zkstore's names, or holds a log although a separate log directory is set.
     """
-    _refuse_entangled(directory)
+    _check_no_overlap(directory)
     for root in directory.roots:
         make_directory(root)
-        _refuse_foreign(root, "data" if root == directory.root else "log")
-        _narrow(root)
+        _check_not_foreign(root, "data" if root == directory.root else "log")
+        _restrict_permissions(root)
     if directory.log_root != directory.root and (directory.root / "log" / "data.mdb").exists():
         raise DirectoryUnusableError(
             f"there is a log here, but the log directory is set to {directory.log_root}",
@@ -209,11 +209,13 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
     spoken = versions.SPOKEN
     if reached > spoken.most:
         raise FormatTooNewError(
-            f"the ensemble of this server has gone over to version {reached}, and zkstore {VERSION} knows {spoken}",
+            f"the ensemble of this server has moved to version {reached}, and zkstore {VERSION} knows {spoken}",
             where=directory.root,
             advice="Start the newer zkstore again; nothing was changed",
         )
-    refuse_unknown(format_version, FORMAT_VERSION if _ENSEMBLE_VERSION not in content else _GONE_OVER, directory.format)
+    refuse_unknown(
+        format_version, FORMAT_VERSION if _ENSEMBLE_VERSION not in content else _UPGRADED_FORMAT, directory.format
+    )
     return content
 
 
@@ -229,7 +231,7 @@ def write_format(directory: DataDirectory, store_id: bytes, reached: Reached = N
         "store_id": store_id.hex(),
     }
     if reached.version > versions.FIRST:
-        content |= {"format_version": _GONE_OVER, _ENSEMBLE_VERSION: reached.version}
+        content |= {"format_version": _UPGRADED_FORMAT, _ENSEMBLE_VERSION: reached.version}
     if reached.overflowed_zxid:
         content[_OVERFLOWED_ZXID] = reached.overflowed_zxid
     failpoints.hit("format.before_write")
@@ -256,7 +258,7 @@ def refuse_unknown(found: int, known: int, where: Path, *, oldest: int = 1) -> N
 # --- checking an existing directory ---------------------------------------------------------------
 
 
-def _narrow(root: Path) -> None:
+def _restrict_permissions(root: Path) -> None:
     """Make zkstore's files accessible to their owner only. An earlier version or a copy may have left them open.
 
     Foreign files, and files of another user, are left unchanged.
@@ -265,37 +267,37 @@ def _narrow(root: Path) -> None:
         for entry in list(root.iterdir()):
             name = entry.name.removeprefix(".").removesuffix(".draft")
             if name in _OWN_NAMES or name.startswith((ASIDE_PREFIX, BROKEN_PREFIX)):
-                _narrow_file(entry)
+                _restrict_file(entry)
                 for folder, _, files in os.walk(entry):
                     for file in files:
-                        _narrow_file(Path(folder, file))
+                        _restrict_file(Path(folder, file))
 
 
-def _narrow_file(path: Path) -> None:
+def _restrict_file(path: Path) -> None:
     with suppress(OSError):  # The file is gone, or the file system has no permissions.
         status = path.lstat()
         if stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid() and status.st_mode & 0o077:
             path.chmod(status.st_mode & 0o700)
 
 
-def _refuse_foreign(root: Path, purpose: str) -> None:
+def _check_not_foreign(root: Path, purpose: str) -> None:
     try:
         if (root / "format").exists():
             return
-        apaches = _apaches(root)
+        apache_entry = _find_apache_entry(root)
         is_draft = (root / DRAFT).exists()
-        taken = [name for name in _REPLACED if _is_others(root / name)]
+        taken = [name for name in _REPLACED_NAMES if _is_foreign(root / name)]
     except OSError as error:
         raise unusable(root, error) from error
     if is_draft:
         raise DirectoryUnusableError(
-            "an import or a restore into this directory is under way, or was broken off",
+            "an import or a restore into this directory is in progress, or was interrupted",
             where=root,
-            advice=f"Wait for its end, or do it again; to begin with an empty tree, delete {root / DRAFT}",
+            advice=f"Wait for it to finish, or run it again; to start with an empty tree, delete {root / DRAFT}",
         )
-    if apaches:
+    if apache_entry:
         raise DirectoryUnusableError(
-            f"this directory holds the data of an Apache ZooKeeper server ({apaches}), which is left alone",
+            f"this directory holds the data of an Apache ZooKeeper server ({apache_entry}), which is left alone",
             where=root,
             advice=f"Import it into a new directory with `zkstore import`, or name another {purpose} directory",
         )
@@ -315,22 +317,22 @@ def has_apaches_data(root: Path) -> bool:
     """
     home = root / _APACHE
     try:
-        return home.is_dir() and any(entry.name.startswith(_APACHES_DATA) for entry in home.iterdir())
+        return home.is_dir() and any(entry.name.startswith(_APACHE_DATA_PREFIXES) for entry in home.iterdir())
     except PermissionError:
         return True
 
 
-def _apaches(root: Path) -> str:
+def _find_apache_entry(root: Path) -> str:
     """Return the name of an entry that shows `root` to be Apache's dataDir or its version-2, or "" if none does."""
     if has_apaches_data(root):
         return f"{_APACHE}/"
     if (root / "log" / "data.mdb").exists():  # This is a log directory in use, whatever else it contains.
         return ""
     refuse_lost_link(root / _APACHE)  # Otherwise an empty tree would replace the one on the unmounted disk.
-    return next((entry.name for entry in sorted(root.iterdir()) if _is_apaches(entry)), "")
+    return next((entry.name for entry in sorted(root.iterdir()) if _is_apache_file(entry)), "")
 
 
-def _is_apaches(path: Path) -> bool:
+def _is_apache_file(path: Path) -> bool:
     """Return whether `path` is a snapshot or log of Apache's. Other programs also have files named log.1."""
     if _APACHE_LOG.fullmatch(path.name) and path.is_file():
         with path.open("rb") as file:
@@ -338,14 +340,14 @@ def _is_apaches(path: Path) -> bool:
     return _APACHE_SNAPSHOT.fullmatch(path.name) is not None
 
 
-def _is_others(path: Path) -> bool:
+def _is_foreign(path: Path) -> bool:
     """Return whether `path` is a file, or a directory that contains something zkstore did not create."""
     if not path.is_dir():
         return os.path.lexists(path)
-    return not all(_IN_THEM.fullmatch(entry.name) for entry in path.iterdir())
+    return not all(_OWN_ENTRY.fullmatch(entry.name) for entry in path.iterdir())
 
 
-def _refuse_entangled(directory: DataDirectory) -> None:
+def _check_no_overlap(directory: DataDirectory) -> None:
     """Reject a log directory that overlaps with the parts of the data directory that get moved or replaced.
 
     Apart from that, either directory may contain the other.
@@ -354,9 +356,13 @@ def _refuse_entangled(directory: DataDirectory) -> None:
         return
     root, log_root = (Path(os.path.realpath(path)) for path in (directory.root, directory.log_root))
     below = log_root.relative_to(root).parts[0] if log_root.is_relative_to(root) else ""
-    if below in _REPLACED or below.startswith((ASIDE_PREFIX, BROKEN_PREFIX)) or root.is_relative_to(log_root / "log"):
+    if (
+        below in _REPLACED_NAMES
+        or below.startswith((ASIDE_PREFIX, BROKEN_PREFIX))
+        or root.is_relative_to(log_root / "log")
+    ):
         raise DirectoryUnusableError(
-            f"the log directory {directory.log_root} and this data directory would hold parts of each other",
+            f"the log directory {directory.log_root} and this data directory would overlap",
             where=directory.root,
             advice="Name another log directory, such as one beside the data directory, or none",
         )

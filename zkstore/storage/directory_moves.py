@@ -17,31 +17,31 @@ from typing import Final
 
 from zkstore.storage.durable_files import replace_file, sync_directory, sync_file, translating
 
-_NOTE: Final = ".zkstore-move"
+_MARKER_SUFFIX: Final = ".zkstore-move"
 
 
 def move(source: Path, target: Path) -> None:
     """Move a directory or a file to a new name. The caller syncs both parents. Raises OSError and StorageError."""
     if not _rename(source, target):
-        _go_by_files(source, os.path.relpath(target.parent.resolve() / target.name, source.parent.resolve()))
+        _begin_move_by_files(source, os.path.relpath(target.parent.resolve() / target.name, source.parent.resolve()))
 
 
 def discard(source: Path, trash: Path) -> None:
     """Like `move`, for a directory that the caller will remove at `trash`. It may be removed at once instead."""
     if not _rename(source, trash):
-        _go_by_files(source, "")  # Moving a file out of a container image would copy it.
+        _begin_move_by_files(source, "")  # Moving a file out of a container image would copy it.
 
 
 def is_going(path: Path) -> bool:
     """Return whether a directory is being moved or removed, so that any of its files may be missing."""
-    return _note_of(path).exists()
+    return _marker_of(path).exists()
 
 
 def finish(parent: Path) -> None:
     """Complete interrupted moves in `parent`, which this process must own. Raises StorageError."""
     with translating(parent):
-        for note in list(parent.glob(f"*{_NOTE}")):
-            _carry_out(note)
+        for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
+            _complete_move(marker)
 
 
 def _rename(source: Path, target: Path) -> bool:
@@ -55,26 +55,28 @@ def _rename(source: Path, target: Path) -> bool:
     return True
 
 
-def _note_of(path: Path) -> Path:
-    return path.with_name(path.name + _NOTE)
+def _marker_of(path: Path) -> Path:
+    return path.with_name(path.name + _MARKER_SUFFIX)
 
 
-def _go_by_files(source: Path, target: str) -> None:
-    replace_file(_note_of(source), os.fsencode(target))
-    _carry_out(_note_of(source))
+def _begin_move_by_files(source: Path, target: str) -> None:
+    replace_file(_marker_of(source), os.fsencode(target))
+    _complete_move(_marker_of(source))
 
 
-def _carry_out(note: Path) -> None:
+def _complete_move(marker: Path) -> None:
     """Perform the move that a marker describes. Every step is idempotent."""
-    source, target = note.with_name(note.name.removesuffix(_NOTE)), os.fsdecode(note.read_bytes())
+    source, target = marker.with_name(marker.name.removesuffix(_MARKER_SUFFIX)), os.fsdecode(marker.read_bytes())
     if os.path.lexists(source):
         if target:
-            _move_by_files(source, note.parent / target)
+            _move_by_files(source, marker.parent / target)
         else:
             shutil.rmtree(source)
-    sync_directory(note.parent)
-    note.unlink()
-    sync_directory(note.parent)  # Otherwise a power cut could revive the marker, for a new directory of the same name.
+    sync_directory(marker.parent)
+    marker.unlink()
+    sync_directory(
+        marker.parent
+    )  # Otherwise a power cut could revive the marker, for a new directory of the same name.
 
 
 def _move_by_files(source: Path, target: Path) -> None:

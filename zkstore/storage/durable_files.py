@@ -85,24 +85,24 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
 
     The new file is accessible to its owner only, or gets the owner and mode of the file `like`.
     """
-    draft = path.with_name(f".{path.name}.draft")
+    temporary = path.with_name(f".{path.name}.draft")
     try:
         failpoints.hit("file.replace.before_write")
-        with open(draft, "wb", opener=private) as file:
+        with open(temporary, "wb", opener=private) as file:
             file.write(content)
         if like is not None:
             model_status = like.stat()
-            draft.chmod(stat.S_IMODE(model_status.st_mode))
+            temporary.chmod(stat.S_IMODE(model_status.st_mode))
             with suppress(PermissionError):
-                os.chown(draft, model_status.st_uid, model_status.st_gid)
-        sync_file(draft)
+                os.chown(temporary, model_status.st_uid, model_status.st_gid)
+        sync_file(temporary)
         failpoints.hit("file.replace.before_rename")
-        draft.rename(path)
+        temporary.rename(path)
         failpoints.hit("file.replace.after_rename")
         sync_directory(path.parent)
     except OSError as error:
         with suppress(OSError):
-            draft.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
         raise translated(error, path) from error
 
 
@@ -126,7 +126,7 @@ def translated(error: OSError, where: Path) -> StorageError:
         return StorageError(
             f"cannot be used: {error.strerror}",
             where=where,
-            advice="Run this as its owner, or give this user the right to it",
+            advice="Run this as its owner, or give this user access to it",
         )
     return StorageError(
         f"the disk refused ({error.strerror})", where=where, advice="Check the disk and the system's log"

@@ -83,8 +83,8 @@ class Environment:
         self.path = path
         self._is_trusted = True
         self._descriptor = -1
-        self._writing = Lock()
-        self._views: _Views | None = None
+        self._write_lock = Lock()
+        self._views: _ReadViews | None = None
         file = path / "data.mdb"
         with translating(file):
             is_new = not file.exists()
@@ -115,13 +115,13 @@ class Environment:
         try:
             self._page_bytes = int(self._env.stat()["psize"])
             if not checks_pages:
-                self._refuse_truncated(file)
+                self._check_not_truncated(file)
             if not read_only:
                 self._descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
-                self._lengthen()
+                self._extend_file()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
             self.databases = self._open_databases(() if self.is_blank else databases, read_only)
-            self._views = _Views(lambda: self._env.begin()) if shared else None
+            self._views = _ReadViews(lambda: self._env.begin()) if shared else None
         except lmdb.Error as error:
             self.close()
             raise translated(error, path) from error
@@ -135,7 +135,7 @@ class Environment:
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
         if self._descriptor >= 0:
-            self._lengthen()
+            self._extend_file()
         self._env.close()
         if self._descriptor >= 0:
             os.close(self._descriptor)
@@ -147,7 +147,7 @@ class Environment:
         `change` may run more than once. Raises DiskFullError, StorageError and whatever `change` raises.
         """
         self.refuse_distrusted()
-        with self._writing:
+        with self._write_lock:
             while True:
                 try:
                     if self._views is not None:
@@ -191,13 +191,13 @@ class Environment:
     def grow(self) -> None:
         """Double the map. No batch may be open."""
         try:
-            with self._unread():
+            with self._readers_excluded():
                 failpoints.hit("environment.grow", lmdb_error)
                 self._env.set_mapsize(self.map_bytes * 2)
         except lmdb.Error as error:
             raise translated(error, self.path) from error
 
-    def _unread(self) -> AbstractContextManager[None]:
+    def _readers_excluded(self) -> AbstractContextManager[None]:
         """Return a context manager that closes all views and keeps readers out."""
         return nullcontext() if self._views is None else self._views.none()
 
@@ -213,18 +213,18 @@ class Environment:
         pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return pages * int(stat["psize"])
 
-    def sync(self, haste: large_files.Haste) -> None:
+    def sync(self, urgency: large_files.Haste) -> None:
         """Fsync everything that was written. Raises DiskFullError, GivenUpError and StorageError."""
         file = self.path / "data.mdb"
         with translating(file):
-            large_files.sync(self._descriptor, file, haste)
+            large_files.sync(self._descriptor, file, urgency)
 
     def begin_sync(self) -> None:
         """Start the writeback of committed pages, without waiting for it. Raises DiskFullError and StorageError."""
         with translating(self.path / "data.mdb"):
             system.begin_writeback(self._descriptor)
 
-    def copy_to(self, file: Path, haste: large_files.Haste) -> int:
+    def copy_to(self, file: Path, urgency: large_files.Haste) -> int:
         """Write and sync a compacted copy of the environment, and return its CRC-32.
 
         Other threads keep running, and the writes are paced until `urgency` is set; see `paced_io`. Raises
@@ -243,10 +243,10 @@ class Environment:
             finally:
                 os.close(sink)
 
-        sender = Thread(target=send, name="copier of a snapshot")
+        sender = Thread(target=send, name="snapshot copier")
         sender.start()
         try:
-            checksum = large_files.write(source, file, (self.path / "data.mdb").stat().st_size, haste)
+            checksum = large_files.write(source, file, (self.path / "data.mdb").stat().st_size, urgency)
         finally:
             os.close(source)
             sender.join()
@@ -264,7 +264,7 @@ class Environment:
         """Raise StorageError if an earlier write failed, or if the file has been deleted."""
         if not self._is_trusted:
             raise StorageError(
-                "nothing is written any more, since the disk failed", where=self.path, advice="Start the server again"
+                "writes are disabled because the disk failed", where=self.path, advice="Start the server again"
             )
         if self._descriptor >= 0 and os.fstat(self._descriptor).st_nlink == 0:
             self.distrust()
@@ -274,7 +274,7 @@ class Environment:
                 advice="Restore the data directory from a backup, or, in an ensemble, start with an empty one",
             )
 
-    def _refuse_truncated(self, file: Path) -> None:
+    def _check_not_truncated(self, file: Path) -> None:
         """Raise DamageError if the file ends before a page in use. Touching that page would kill the process by SIGBUS.
 
         A valid file may end before its last page, because a page that a batch allocated and freed again is counted but
@@ -288,7 +288,7 @@ class Environment:
                 message = f"the file has {file_bytes} bytes where {needed} were written"
                 raise DamageError(message, where=file) from error
 
-    def _lengthen(self) -> None:
+    def _extend_file(self) -> None:
         """Extend the file to its last page, so that the next open needs no child process."""
         needed = self._needed_bytes()
         with suppress(OSError):
@@ -306,11 +306,11 @@ def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
     LMDB writes the first meta pages of a new file without an fsync. A power cut would leave a file of zeros, which LMDB
     could never open again. Raises lmdb.Error and StorageError.
     """
-    draft = file.with_name(f".{file.name}.draft")
+    temporary = file.with_name(f".{file.name}.draft")
     with translating(file):
-        draft.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         env = lmdb_version.open_environment(
-            str(draft), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=len(databases)
+            str(temporary), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=len(databases)
         )
         try:
             with env.begin(write=True) as batch:
@@ -318,7 +318,7 @@ def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
                     env.open_db(name, txn=batch)
         finally:
             env.close()
-        draft.rename(file)
+        temporary.rename(file)
         sync_directory(file.parent)
 
 
@@ -353,25 +353,25 @@ def translated(error: lmdb.Error, where: Path) -> StorageError:
 # between two batches, and readers take turns with the newest one. They never wait for a batch.
 
 
-class _Views:
+class _ReadViews:
     """Shares the newest read view among readers. `begin` creates a view. All methods may raise lmdb.Error."""
 
     def __init__(self, begin: Callable[[], Any]) -> None:
         self._begin = begin
-        self._turn = Lock()
+        self._lock = Lock()
         self._open = self._newest = begin()
 
     @contextmanager
     def newest(self) -> Iterator[Any]:
         """Yield a view of the last commit. Keep it short: the next reader waits, and so does the batch after next."""
-        with self._turn:
-            yield self._exchanged()
+        with self._lock:
+            yield self._switch_to_newest()
 
     def before_batch(self) -> None:
         """Wait until no reader uses the state before the last batch."""
         if self._open is not self._newest:
-            with self._turn:
-                self._exchanged()
+            with self._lock:
+                self._switch_to_newest()
 
     def after_batch(self) -> None:
         """Create a new view. Call this after a commit and before the next batch begins."""
@@ -380,15 +380,15 @@ class _Views:
     @contextmanager
     def none(self) -> Iterator[None]:
         """Keep readers out for the duration of the block. No batch may be open."""
-        with self._turn:
-            self._exchanged().abort()
+        with self._lock:
+            self._switch_to_newest().abort()
             try:
                 yield
             finally:
                 with suppress(lmdb.Error):  # The environment was closed; readers get that error.
                     self._open = self._newest = self._begin()
 
-    def _exchanged(self) -> Any:
+    def _switch_to_newest(self) -> Any:
         newest = self._newest
         if newest is not self._open:
             self._open.abort()

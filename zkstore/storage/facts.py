@@ -65,6 +65,6 @@ def read_facts(path: Path) -> LogFacts:
             msgpack.unpackb(ensemble_id) if ensemble_id else None,
         )
     except (ValueError, TypeError) as error:
-        raise DamageError(f"the log's facts cannot be read ({error})", where=path) from error
+        raise DamageError(f"the log's metadata cannot be read ({error})", where=path) from error
     finally:
         env.close()

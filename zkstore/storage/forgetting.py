@@ -40,10 +40,10 @@ from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
-_NOTES_MAX: Final = 1_000
+_RECORDS_MAX: Final = 1_000
 _READ_BYTES: Final = 4 << 20
-_HALVES_FROM: Final = 16
-_SLICE: Final = 500
+_SPLIT_PATH_BYTES_MIN: Final = 16
+_SLICE_ZNODES: Final = 500
 
 
 class Forgotten(NamedTuple):
@@ -81,21 +81,21 @@ def forget(
         raise StorageError("there is no checkpoint to start from", where=directory.tree)
     shutil.rmtree(directory.snapshots / DRAFT, ignore_errors=True)
     as_of_zxid = order.zxid or _known_committed(log, mark.zxid)
-    joint = _joint(log, as_of_zxid)
+    joint = _find_joint(log, as_of_zxid)
     if joint is None or joint.zxid > mark.zxid or as_of_zxid < past_zxid:
         return None
     versions = PastVersions(order.wanted, as_of_zxid)
-    for path, record in _before_the_log(store, order.wanted):
+    for path, record in _znodes_before_log(store, order.wanted):
         versions.begin_with(path, record)
     rechaining.follow(versions, log.read(log.start.zxid))
-    go_on = _Going(may_go_on, directory.root)
-    _renew_checkpoint(directory, go_on)
+    go_on = _CancelCheck(may_go_on, directory.root)
+    _rewrite_checkpoint(directory, go_on)
     store.take_snapshot()  # This ensures that there is a fallback for the checkpoint at all times.
-    _renew_log(log, versions, joint, order, go_on)
-    damaged = _renew_snapshots(store, versions, go_on)
+    _rewrite_log(log, versions, joint, order, go_on)
+    damaged = _rewrite_snapshots(store, versions, go_on)
     return Forgotten(
         versions.as_of_zxid,
-        versions.count or _noted(log, order),
+        versions.count or _erased_earlier(log, order),
         versions.were_any,
         versions.scratches > 0 or not versions.count,
         [path.decode("utf-8", "replace") for path in versions.still_there],
@@ -110,7 +110,7 @@ def _known_committed(log: Log, zxid: int) -> int:
     return zxid if segment is None else segment.digest_zxid
 
 
-def _joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
+def _find_joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
     """Return the end of the first segment whose digest is of `as_of_zxid` or later, or None if there is none yet.
 
     All servers find the same position in their logs.
@@ -123,14 +123,14 @@ def _joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
     return None
 
 
-def _noted(log: Log, order: ForgetOrder) -> int:
+def _erased_earlier(log: Log, order: ForgetOrder) -> int:
     """Return how many versions earlier runs of the same request have erased."""
     if not order.zxid:
         return 0
     return sum(note.versions for note in log.forgotten if note.as_of_zxid == order.zxid)
 
 
-class _Going:
+class _CancelCheck:
     """A callback for long loops. It raises StorageError once `may_go_on` returns False."""
 
     def __init__(self, may_go_on: Callable[[], bool], where: Path) -> None:
@@ -153,17 +153,17 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
     store = Store.open(directory, log_directory=log_directory)
     note: CleanNote | None = None
     try:
-        was_in_order = store.directory.clean.exists()
+        was_clean = store.directory.clean.exists()
         is_member = store.log.ensemble_id is not None
         tree = store.recover(committed_only=is_member).tree
         if not tree.zxid:
             raise StorageError("there is nothing in this data directory", where=directory)
         if not is_member:
-            name = _write_order(store, tree, order)
+            name = _write_request(store, tree, order)
             order_zxid = tree.zxid
         if tree.dirty_count or store.checkpoint.mark() is None:
             _write_checkpoint(store, tree)
-        if was_in_order or not is_member:
+        if was_clean or not is_member:
             note = CleanNote(tree.zxid, tree.digest, order.time_ms)
         done = forget(store, order, _last_change(store.log, order.wanted))
         if done is None:
@@ -179,7 +179,7 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
         store.close(note)
 
 
-def _before_the_log(store: Store, wanted: Wanted) -> Iterator[tuple[bytes, bytes]]:
+def _znodes_before_log(store: Store, wanted: Wanted) -> Iterator[tuple[bytes, bytes]]:
     """Yield the matching znodes of the oldest intact snapshot that are unchanged since the start of the log."""
     start_zxid = store.log.start.zxid
     if not start_zxid:
@@ -201,7 +201,7 @@ def _last_change(log: Log, wanted: Wanted) -> int:
     return rechaining.follow(PastVersions(wanted, log.end.zxid), log.read(log.start.zxid)).last_zxid
 
 
-def _renew_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> None:
+def _rewrite_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> None:
     draft = directory.tree / DRAFT
     renew_image(directory.tree, draft, None, lambda _, record: record, go_on)
     with translating(directory.tree):
@@ -211,7 +211,7 @@ def _renew_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> No
     shutil.rmtree(draft, ignore_errors=True)
 
 
-def _renew_log(
+def _rewrite_log(
     log: Log, versions: PastVersions, joint: SegmentEnd, order: ForgetOrder, go_on: Callable[[], None]
 ) -> None:
     change = Rechaining(versions, joint)
@@ -233,13 +233,13 @@ def _renew_log(
             note = ForgottenNote(
                 order.time_ms, order.who, path, order.wanted.with_subtree, versions.as_of_zxid, versions.count
             )
-            found[b"forgotten"] = [*log.forgotten, note][-_NOTES_MAX:]
+            found[b"forgotten"] = [*log.forgotten, note][-_RECORDS_MAX:]
         return found
 
     log.renew(changed, facts)
 
 
-def _renew_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], None]) -> list[str]:
+def _rewrite_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], None]) -> list[str]:
     """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
     draft, renewed = store.snapshots.path / DRAFT, store.log.renewed
@@ -271,7 +271,7 @@ def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
 def _mentions(file: Path, path: bytes) -> bool:
     """Return whether a file contains the path. Half of a long path is enough, as it may be split across pages."""
     half = len(path) // 2
-    parts = (path[:half], path[half:]) if len(path) >= _HALVES_FROM else (path,)
+    parts = (path[:half], path[half:]) if len(path) >= _SPLIT_PATH_BYTES_MIN else (path,)
     if not file.is_file():
         return False
     last = b""
@@ -287,7 +287,7 @@ def _mentions(file: Path, path: bytes) -> bool:
 # --- writing to a stopped standalone server -------------------------------------------------------
 
 
-def _write_order(store: Store, tree: Tree, order: ForgetOrder) -> str:
+def _write_request(store: Store, tree: Tree, order: ForgetOrder) -> str:
     """Log the request, together with its scratch znode of random data, and one more txn. Return its name."""
     name, time_ms = secrets.token_hex(8), order.time_ms
 
@@ -322,7 +322,7 @@ def _append(store: Store, tree: Tree, txn: Txn) -> None:
 def _write_checkpoint(store: Store, tree: Tree) -> None:
     capture = tree.begin_capture()
     store.begin_checkpoint()
-    while znodes := capture.take(_SLICE):
+    while znodes := capture.take(_SLICE_ZNODES):
         store.put_checkpoint(znodes)
     store.finish_checkpoint(capture.zxid, capture.digest, capture.sessions)
     tree.end_capture()

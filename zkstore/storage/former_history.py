@@ -23,7 +23,7 @@ from zkstore.storage.lock import DirectoryLock
 
 _PAST: Final = "past-"
 _FORMER: Final = "former-"
-_MOVED: Final = ("tree", "tree.damaged", "snapshots", "clean", "format")
+_MOVED_NAMES: Final = ("tree", "tree.damaged", "snapshots", "clean", "format")
 
 
 def copy(directory: DataDirectory, bytes_max: int) -> Path:
@@ -32,7 +32,7 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
     Older copies are removed until all fit into `bytes_max`, or only the new one is left. On failure, this removes the
     partial copy and raises StorageError.
     """
-    target = _place(directory, _PAST)
+    target = _new_archive_path(directory, _PAST)
     free_bytes = bytes_max - bytes_below(directory.log) - bytes_below(directory.snapshots)
     for earlier in reversed(copies(directory)):
         free_bytes -= bytes_below(earlier)
@@ -64,13 +64,13 @@ def move(directory: DataDirectory) -> Path | None:
     if not directory.format.exists():
         return None
     locks = [DirectoryLock(root) for root in directory.roots]
-    target = _place(directory, _FORMER)
+    target = _new_archive_path(directory, _FORMER)
     try:
         make_directory(target)
         for root in directory.roots:
             directory_moves.finish(root)
         directory_moves.move(directory.log, target / "log")
-        for name in _MOVED:
+        for name in _MOVED_NAMES:
             with suppress(FileNotFoundError):
                 directory_moves.move(directory.root / name, target / name)
         sync_directory(directory.root)
@@ -82,7 +82,7 @@ def move(directory: DataDirectory) -> Path | None:
     return target
 
 
-def _place(directory: DataDirectory, prefix: str) -> Path:
+def _new_archive_path(directory: DataDirectory, prefix: str) -> Path:
     """Return an unused name. Timestamps can repeat within a second, or when daylight saving time ends."""
     named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}"
     for number in count(2):

@@ -82,7 +82,7 @@ class Counts(NamedTuple):
 def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
     """Write znodes into the batch. A record of None deletes the znode."""
     short, long = env.databases[b"znodes"], env.databases[b"long"]
-    _note_overflowed(env, batch, znodes)
+    _track_overflowed(env, batch, znodes)
     ordered = sorted(znodes, key=_path_of)  # Adjacent keys share pages.
     if max(map(len, map(_path_of, znodes)), default=0) <= _KEY_BYTES_MAX and None not in map(_record_of, znodes):
         batch.cursor(db=short).putmulti(ordered)  # the common case
@@ -114,7 +114,7 @@ def write_mark(
         batch.put(b"counts", msgpack.packb({"zxid": mark.zxid, **counts._asdict()}), db=meta)
 
 
-def _note_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+def _track_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
     meta = env.databases[b"meta"]
     if _has_overflowed(env, batch):
         for path, _ in znodes:
@@ -203,13 +203,13 @@ def load(path: Path, progress: Progress | None = None) -> tuple[Tree, Mark] | No
         meta = {key: value for rows in file.columns(b"meta") for key, value in zip(*rows, strict=True)}
         if b"mark" not in meta:
             if meta:
-                raise DamageError("there is no mark beside what is written with it", where=path)
+                raise DamageError("the image has metadata but no mark", where=path)
             file.finish()
             return None
         mark = decode_mark(meta[b"mark"], path)
         slices: Iterable[Columns] = chain(file.columns(b"znodes"), map(_long_rows, file.columns(b"long")))
         if progress is not None:
-            slices = _counted(slices, progress)
+            slices = _with_progress(slices, progress)
         try:
             tree = Tree.load_slices(slices, decode_sessions(meta.get(b"sessions")), mark.zxid, mark.digest)
         except DamageError as error:
@@ -220,7 +220,7 @@ def load(path: Path, progress: Progress | None = None) -> tuple[Tree, Mark] | No
         return tree, mark
 
 
-def _counted(slices: Iterable[Columns], progress: Progress) -> Iterator[Columns]:
+def _with_progress(slices: Iterable[Columns], progress: Progress) -> Iterator[Columns]:
     count = 0
     for rows in slices:
         count += len(rows[0])

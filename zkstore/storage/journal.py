@@ -61,9 +61,9 @@ _CRC: Final = Struct(">I")
 _PAYLOAD_BYTES: Final = SECTOR_BYTES - _CRC.size
 _ZEROS: Final = bytes(_PAYLOAD_BYTES)
 _PAGE_BYTES: Final = 4096
-_PAGE: Final = _PAGE_BYTES // SECTOR_BYTES
-_FIRST: Final = Struct(">QI")
-_HEAD: Final = Struct(f">{KEY_BYTES}sII")
+_PAGE_SECTORS: Final = _PAGE_BYTES // SECTOR_BYTES
+_FILE_HEADER: Final = Struct(">QI")
+_RECORD_HEADER: Final = Struct(f">{KEY_BYTES}sII")
 
 
 class Journal:
@@ -83,37 +83,37 @@ class Journal:
         self._direct = system.open_direct(path)
         self._aligned = memoryview(mmap.mmap(-1, _DIRECT_BYTES_MAX))  # O_DIRECT needs an aligned buffer.
         self._blank_crcs = _blank_crcs()[: self._length // SECTOR_BYTES]
-        self._next = self._length // SECTOR_BYTES
-        self._is_doubtful = False
+        self._next_sector = self._length // SECTOR_BYTES
+        self._is_in_doubt = False
 
     @property
     def is_doubtful(self) -> bool:
         """Whether the last write failed, but its record may be on disk anyway."""
-        return self._is_doubtful
+        return self._is_in_doubt
 
     def has_room(self, size: int) -> bool:
         """Return whether a record with `size` bytes of rows can be written now."""
-        return size <= RECORD_BYTES_MAX and self._next + _room_of(size) <= self._length // SECTOR_BYTES
+        return size <= RECORD_BYTES_MAX and self._next_sector + _record_sectors(size) <= self._length // SECTOR_BYTES
 
     def write(self, key: bytes, rows: bytes) -> None:
         """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`."""
         failpoints.hit("log.journal.before_write")
-        self._write(self._next, _HEAD.pack(key, len(rows), crc32(rows)) + rows)
-        self._next += _room_of(len(rows))
+        self._write(self._next_sector, _RECORD_HEADER.pack(key, len(rows), crc32(rows)) + rows)
+        self._next_sector += _record_sectors(len(rows))
         failpoints.hit("log.journal.after_sync")
 
     def begin(self, number: int) -> None:
         """Assign the journal to a new generation and rewind it. After an OSError it may belong to either one."""
-        self._write(0, _FIRST.pack(number, self._length))
+        self._write(0, _FILE_HEADER.pack(number, self._length))
         self.rewind()
 
     def rewind(self) -> None:
         """Reuse the file from its start. The caller must have flushed all records."""
-        self._next = _PAGE
+        self._next_sector = _PAGE_SECTORS
 
     def wipe(self) -> None:
         """Overwrite all records with zeros, and rewind. Raises OSError."""
-        self._write(_PAGE, bytes((self._length // SECTOR_BYTES - _PAGE) * _PAYLOAD_BYTES))
+        self._write(_PAGE_SECTORS, bytes((self._length // SECTOR_BYTES - _PAGE_SECTORS) * _PAYLOAD_BYTES))
         self.rewind()
 
     def close(self) -> None:
@@ -130,10 +130,10 @@ class Journal:
 
     def _write(self, sector: int, content: bytes) -> None:
         at = sector * SECTOR_BYTES
-        pages = _sealed(sector, content)
+        pages = _encode_sectors(sector, content)
         # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
         end = sector + len(pages) // SECTOR_BYTES
-        pages = _ZEROS.join((pages, *self._blank_crcs[end : end + -end % _PAGE]))
+        pages = _ZEROS.join((pages, *self._blank_crcs[end : end + -end % _PAGE_SECTORS]))
         try:
             written = self._write_direct(pages, at)
             while written < len(pages):  # Short writes happen only if the disk is nearly full.
@@ -141,9 +141,9 @@ class Journal:
             failpoints.hit("log.journal.before_sync")
             system.sync_data(self._descriptor)
         except OSError:
-            self._is_doubtful = self._may_hold(sector, content)
+            self._is_in_doubt = self._may_be_on_disk(sector, content)
             raise
-        self._is_doubtful = False
+        self._is_in_doubt = False
 
     def _write_direct(self, pages: bytes, at: int) -> int:
         """Write with O_DIRECT, if that is possible and faster. Return the number of bytes written."""
@@ -159,7 +159,7 @@ class Journal:
         self._close_direct()  # Some file systems accept the flag, and refuse the writes.
         return 0
 
-    def _may_hold(self, sector: int, content: bytes) -> bool:
+    def _may_be_on_disk(self, sector: int, content: bytes) -> bool:
         """Return whether the whole record may be on disk. A partial record is harmless, because it fails its CRC."""
         try:
             on_disk = os.pread(self._descriptor, _sectors(len(content)) * SECTOR_BYTES, sector * SECTOR_BYTES)
@@ -183,36 +183,36 @@ def segments(content: bytes, generation: Generation, end_zxid: int, end_crc: int
 
     Raises DamageError if the journal is corrupt, or if it belongs to another generation or another log.
     """
-    payloads = _opened(content, end_zxid + 1, where)
-    number, _ = _FIRST.unpack_from(payloads[0])
+    payloads = _decode_sectors(content, end_zxid + 1, where)
+    number, _ = _FILE_HEADER.unpack_from(payloads[0])
     if number == generation.number + 1:
         return []  # The next generation was about to begin, so the table has everything.
     if number != generation.number:
         text = f"this journal is of generation {number}, the log of {generation.number}"
         raise DamageError(text, zxid=end_zxid + 1, where=where)
     newer: list[Segment] = []
-    for segment in _all_of(payloads, generation.key):
+    for segment in _all_segments(payloads, generation.key):
         if (segment.prev_zxid, segment.prev_crc) == (end_zxid, end_crc):
             newer.append(segment)
             end_zxid, end_crc = segment.last_zxid, segment.crc
         elif segment.last_zxid > end_zxid:
-            text = f"the segment from {segment.first_zxid:#x} stands after a gap"
+            text = f"the segment from {segment.first_zxid:#x} follows a gap"
             raise DamageError(text, zxid=end_zxid + 1, where=where)
     return newer
 
 
-def _all_of(payloads: list[bytes], key: bytes) -> Iterator[Segment]:
+def _all_segments(payloads: list[bytes], key: bytes) -> Iterator[Segment]:
     """Yield the segments of all complete records in file order. Stale records from before a rewind come last."""
-    at = _PAGE
+    at = _PAGE_SECTORS
     while at < len(payloads):
         rows = _rows(payloads, at, key)
-        yield from _unwrapped(rows)
-        at += _room_of(len(rows))
+        yield from _decode_rows(rows)
+        at += _record_sectors(len(rows))
 
 
 def _blank() -> bytes:
     """Return the content of an empty journal."""
-    return _ZEROS.join((_sealed(0, _FIRST.pack(0, JOURNAL_BYTES)), *_blank_crcs()[1:]))
+    return _ZEROS.join((_encode_sectors(0, _FILE_HEADER.pack(0, JOURNAL_BYTES)), *_blank_crcs()[1:]))
 
 
 @cache
@@ -225,12 +225,12 @@ def _sectors(size: int) -> int:
     return -(-size // _PAYLOAD_BYTES)
 
 
-def _room_of(size: int) -> int:
+def _record_sectors(size: int) -> int:
     """Return how many sectors a record with `size` bytes of rows occupies, rounded up to whole pages."""
-    return -(-(_HEAD.size + size) // (_PAGE * _PAYLOAD_BYTES)) * _PAGE
+    return -(-(_RECORD_HEADER.size + size) // (_PAGE_SECTORS * _PAYLOAD_BYTES)) * _PAGE_SECTORS
 
 
-def _sealed(sector: int, content: bytes) -> bytes:
+def _encode_sectors(sector: int, content: bytes) -> bytes:
     """Split the content into sectors with their CRCs. `sector` is the number of the first one."""
     if len(content) <= _PAYLOAD_BYTES:  # the fast path for one small write
         payload = content.ljust(_PAYLOAD_BYTES, b"\0")
@@ -243,16 +243,16 @@ def _sealed(sector: int, content: bytes) -> bytes:
     return b"".join(sealed)
 
 
-def _opened(content: bytes, first_zxid: int, where: Path) -> list[bytes]:
+def _decode_sectors(content: bytes, first_zxid: int, where: Path) -> list[bytes]:
     """Verify all sectors and return their payloads. Raises a DamageError that names `first_zxid`."""
     payloads: list[bytes] = []
     for at in range(0, len(content) or 1, SECTOR_BYTES):
         payload = content[at : at + _PAYLOAD_BYTES]
         if _CRC.pack(crc32(payload, at // SECTOR_BYTES)) != content[at + _PAYLOAD_BYTES : at + SECTOR_BYTES]:
-            text = f"the {SECTOR_BYTES} bytes from {at} on are not what was written"
+            text = f"the {SECTOR_BYTES} bytes from {at} on do not match their checksum"
             raise DamageError(text, zxid=first_zxid, where=where)
         payloads.append(payload)
-        if at == 0 and len(content) != (length := _FIRST.unpack_from(payload)[1]):
+        if at == 0 and len(content) != (length := _FILE_HEADER.unpack_from(payload)[1]):
             raise DamageError(f"it has {len(content)} bytes, not {length}", zxid=first_zxid, where=where)
     return payloads
 
@@ -261,13 +261,13 @@ def _rows(payloads: list[bytes], at: int, key: bytes) -> bytes:
     """Return the rows of the record at sector `at`, or b"" if no complete record starts there."""
     if at >= len(payloads) or not payloads[at].startswith(key):
         return b""
-    _, length, crc = _HEAD.unpack_from(payloads[at])
-    record = b"".join(payloads[at : at + _sectors(_HEAD.size + length)])
-    rows = record[_HEAD.size : _HEAD.size + length]
+    _, length, crc = _RECORD_HEADER.unpack_from(payloads[at])
+    record = b"".join(payloads[at : at + _sectors(_RECORD_HEADER.size + length)])
+    rows = record[_RECORD_HEADER.size : _RECORD_HEADER.size + length]
     return rows if len(rows) == length and crc32(rows) == crc else b""
 
 
-def _unwrapped(rows: bytes) -> Iterator[Segment]:
+def _decode_rows(rows: bytes) -> Iterator[Segment]:
     at = 0
     while at < len(rows):
         size = envelope.row_bytes(rows, at)

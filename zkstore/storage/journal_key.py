@@ -84,7 +84,7 @@ class GenerationFile:
         if not slots:
             self.close()
             raise DamageError(
-                "neither half of the log's generation is what was written",
+                "both slots of the log's generation file are corrupt",
                 where=path,
                 advice="Restore the log's directory as a whole",
             )

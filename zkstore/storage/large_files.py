@@ -19,8 +19,8 @@ from zkstore.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage.durable_files import private
 
-_PIECE_BYTES: Final = 1 << 20
-_PIECES: Final = 512
+_CHUNK_BYTES_MIN: Final = 1 << 20
+_CHUNKS_MAX: Final = 512
 """The most chunks per file. A larger file gets larger chunks, so that it still finishes in about twenty seconds."""
 
 
@@ -33,52 +33,52 @@ class Haste(Event):
     until_s = math.inf
 
 
-def write(source: int, file: Path, size_bytes: int, haste: Haste) -> int:
+def write(source: int, file: Path, size_bytes: int, urgency: Haste) -> int:
     """Copy about `size_bytes` from the descriptor `source` into a new file, fsync it, and return its CRC-32.
 
     The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.
     """
-    piece_bytes = _piece_bytes(size_bytes)
+    chunk_bytes = _chunk_bytes(size_bytes)
     checksum = 0
     with open(file, "xb", buffering=0, opener=private) as target:
-        while piece := _read(source, piece_bytes):
-            checksum = crc32(piece, checksum)
+        while chunk := _read(source, chunk_bytes):
+            checksum = crc32(chunk, checksum)
             began_s = time.perf_counter()
-            left = memoryview(piece)
+            left = memoryview(chunk)
             while left:
                 left = left[target.write(left) :]
-            is_hasty, is_limited = haste.is_set(), haste.until_s < math.inf
-            if len(piece) == piece_bytes and (is_limited or not is_hasty):
+            is_urgent, has_deadline = urgency.is_set(), urgency.until_s < math.inf
+            if len(chunk) == chunk_bytes and (has_deadline or not is_urgent):
                 system.sync_data(target.fileno())
-                if not is_hasty:
-                    haste.wait(time.perf_counter() - began_s)
-            if time.perf_counter() >= haste.until_s:
+                if not is_urgent:
+                    urgency.wait(time.perf_counter() - began_s)
+            if time.perf_counter() >= urgency.until_s:
                 raise GivenUpError("the server is stopping, and gave up writing this file", where=file)
         system.sync_data(target.fileno())
     return checksum
 
 
-def sync(descriptor: int, file: Path, haste: Haste) -> None:
+def sync(descriptor: int, file: Path, urgency: Haste) -> None:
     """Flush `file`, which is open at `descriptor`, in chunks, and then fsync it.
 
     The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.
     """
     size_bytes = os.fstat(descriptor).st_size
-    piece_bytes = _piece_bytes(size_bytes)
-    for at in range(0, size_bytes, piece_bytes):
+    chunk_bytes = _chunk_bytes(size_bytes)
+    for at in range(0, size_bytes, chunk_bytes):
         began_s = time.perf_counter()
-        if began_s >= haste.until_s:
+        if began_s >= urgency.until_s:
             raise GivenUpError("the server is stopping, and gave up syncing this file", where=file)
-        if not system.write_back(descriptor, at, piece_bytes):
+        if not system.write_back(descriptor, at, chunk_bytes):
             break
-        if at + piece_bytes < size_bytes and not haste.is_set():
-            haste.wait(time.perf_counter() - began_s)
+        if at + chunk_bytes < size_bytes and not urgency.is_set():
+            urgency.wait(time.perf_counter() - began_s)
     # Writing back ranges is not durable: it covers neither the disk's cache nor the file's length.
     system.sync_data(descriptor)
 
 
-def _piece_bytes(size_bytes: int) -> int:
-    return max(_PIECE_BYTES, size_bytes // _PIECES)
+def _chunk_bytes(size_bytes: int) -> int:
+    return max(_CHUNK_BYTES_MIN, size_bytes // _CHUNKS_MAX)
 
 
 def _read(source: int, length: int) -> bytes:

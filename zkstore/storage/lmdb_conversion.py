@@ -18,7 +18,7 @@ from zkstore.storage.durable_files import make_directory, replace_file, sync_dir
 from zkstore.storage.env import translated
 from zkstore.storage.snapshots import Snapshots, file_checksum
 
-_DRAFT: Final = ".converted"
+_TEMP_NAME: Final = ".converted"
 _DATABASES_MAX: Final = 8
 
 
@@ -30,22 +30,22 @@ def convert(directory: DataDirectory) -> None:
     """
     for place in (directory.log, directory.tree):
         if _is_foreign(file := place / "data.mdb"):
-            draft = place / _DRAFT
-            _copy(file, draft)
+            temporary = place / _TEMP_NAME
+            _copy(file, temporary)
             with translating(file):
-                draft.rename(file)
+                temporary.rename(file)
                 sync_directory(place)
     snapshots = Snapshots(directory.snapshots)
     for zxid, path in snapshots.all():
         if _is_foreign(file := path / "data.mdb"):
-            draft = snapshots.path / _DRAFT
-            shutil.rmtree(draft, ignore_errors=True)
-            make_directory(draft)
-            _copy(file, draft / "data.mdb")
+            temporary = snapshots.path / _TEMP_NAME
+            shutil.rmtree(temporary, ignore_errors=True)
+            make_directory(temporary)
+            _copy(file, temporary / "data.mdb")
             with translating(path):
-                replace_file(draft / "checksum", b"%08x\n" % file_checksum(draft / "data.mdb"))
+                replace_file(temporary / "checksum", b"%08x\n" % file_checksum(temporary / "data.mdb"))
                 snapshots.remove(zxid)
-                draft.rename(path)
+                temporary.rename(path)
                 sync_directory(snapshots.path)
 
 
@@ -61,7 +61,7 @@ def _copy(source: Path, target: Path) -> None:
     """Copy all databases row by row. Raises the same as `convert`."""
     with translating(target):
         target.unlink(missing_ok=True)
-        room = 2 * source.stat().st_size + (64 << 20)
+        map_bytes = 2 * source.stat().st_size + (64 << 20)
     try:
         old = lmdb.open(str(source), subdir=False, readonly=True, lock=False, max_dbs=_DATABASES_MAX)
     except lmdb.Error:
@@ -69,7 +69,7 @@ def _copy(source: Path, target: Path) -> None:
         raise
     try:
         new = lmdb_version.open_environment(
-            str(target), subdir=False, lock=False, mode=0o600, map_size=room, max_dbs=_DATABASES_MAX
+            str(target), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=_DATABASES_MAX
         )
         try:
             with old.begin() as view, new.begin(write=True) as batch:

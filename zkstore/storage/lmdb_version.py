@@ -65,7 +65,7 @@ def refuse_foreign(file: Path) -> None:
         version = _format_in(head, at, order)
         if version is not None and any(_format_in(head, size + at, order) == version for size in _PAGE_SIZES):
             raise FormatTooNewError(
-                f"this file is sound, but of LMDB's format {version}, written by {machine}; zkstore reads format"
+                f"this file is intact, but has LMDB's format {version}, written by {machine}; zkstore reads format"
                 f" {_FORMAT}, written by {_HEADS[_SUPPORTED]}",
                 where=file,
                 advice="Format 3 is converted by a server that starts on the directory (with the Python package lmdb"

@@ -26,9 +26,9 @@ from zkstore.storage.durable_files import advice_on
 
 logger = logging.getLogger(__name__)
 
-_TAKEN: Final = (errno.EWOULDBLOCK, errno.EACCES)  # SMB reports EACCES.
+_LOCKED_CODES: Final = (errno.EWOULDBLOCK, errno.EACCES)  # SMB reports EACCES.
 _PAUSES_S: Final = (0.001, 0.01, 0.05)
-_LOCKLESS: Final = (errno.ENOLCK, *system.UNSUPPORTED_CODES)
+_NO_LOCKS_CODES: Final = (errno.ENOLCK, *system.UNSUPPORTED_CODES)
 
 
 class DirectoryLock:
@@ -50,7 +50,7 @@ class DirectoryLock:
                 advice=advice_on(error, "Let the server's user own the directory, or name another one"),
             ) from error
         try:
-            self._take(root)
+            self._acquire(root)
         except StorageError:
             os.close(self._descriptor)
             raise
@@ -65,27 +65,29 @@ class DirectoryLock:
             os.ftruncate(self._descriptor, 0)
         os.close(self._descriptor)
 
-    def _take(self, root: Path) -> None:
+    def _acquire(self, root: Path) -> None:
         try:
             self._lock()
         except OSError as error:
-            holder = _named(self._descriptor)
-            if error.errno in _TAKEN or (error.errno in _LOCKLESS and _is_open_at(self._descriptor, holder)):
+            holder = _read_holder(self._descriptor)
+            if error.errno in _LOCKED_CODES or (
+                error.errno in _NO_LOCKS_CODES and _is_open_in_holder(self._descriptor, holder)
+            ):
                 raise DirectoryInUseError(
                     f"in use by {holder or 'another process'}",
                     where=root,
                     advice="Stop that server first, or name another data directory",
                 ) from error
-            if error.errno not in _LOCKLESS:
+            if error.errno not in _NO_LOCKS_CODES:
                 raise DirectoryUnusableError(
                     f"cannot be locked: {error.strerror}", where=root, advice="Check the disk and the system's log"
                 ) from error
             logger.warning(
-                "%s: this disk knows no locks (%s), so nothing keeps a server on another machine from using the same "
-                "directory, and that would spoil the data%s",
+                "%s: this file system has no locks (%s), so nothing keeps a server on another machine from using the "
+                "same directory, and that would corrupt the data%s",
                 root,
                 error.strerror,
-                f". {holder} was the last one here, and did not stop in order" if holder else "",
+                f". {holder} used it last, and did not shut down cleanly" if holder else "",
             )
 
     def _lock(self) -> None:
@@ -95,7 +97,7 @@ class DirectoryLock:
                 fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return
             except OSError as error:
-                if error.errno not in _TAKEN:
+                if error.errno not in _LOCKED_CODES:
                     raise
             time.sleep(pause_s)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -112,24 +114,26 @@ def holder_of(root: Path) -> str:
     except OSError:
         return ""
     try:
-        named = _named(descriptor)
+        named = _read_holder(descriptor)
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:
-        is_held = error.errno in _TAKEN or (error.errno in _LOCKLESS and _is_open_at(descriptor, named))
+        is_held = error.errno in _LOCKED_CODES or (
+            error.errno in _NO_LOCKS_CODES and _is_open_in_holder(descriptor, named)
+        )
         return (named or "another process") if is_held else ""
     finally:
         os.close(descriptor)
     return ""
 
 
-def _named(descriptor: int) -> str:
+def _read_holder(descriptor: int) -> str:
     """Return the content of the lock file, or "". Some file systems let only the holder read it."""
     with suppress(OSError):
         return os.pread(descriptor, 200, 0).decode("utf-8", "replace").strip()
     return ""
 
 
-def _is_open_at(descriptor: int, holder: str) -> bool:
+def _is_open_in_holder(descriptor: int, holder: str) -> bool:
     """Return whether `holder` names another process on this machine that has the lock file open."""
     named = re.fullmatch(r"pid (\d+) on (.*)", holder)
     if named is None or named[2] != socket.gethostname() or int(named[1]) == os.getpid():

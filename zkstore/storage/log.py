@@ -63,8 +63,8 @@ class Log:
             journal_key.create(path / "generation")
         self._generation = GenerationFile(path / "generation", read_only=read_only)
         self._journal: Journal | None = None
-        self._settling = RLock()
-        self._is_ending = False
+        self._journal_lock = RLock()
+        self._must_end_generation = False
         try:
             self._env = LogEnvironment(
                 path,
@@ -82,7 +82,7 @@ class Log:
         try:
             self._open(read_only)
         except StorageError:
-            self._let_go()
+            self._close_files()
             raise
 
     def _open(self, read_only: bool) -> None:
@@ -97,7 +97,7 @@ class Log:
         self.renewed = None if renewed is None else Renewed(*renewed)
         self.awaiting: list[Segment] = []
         self.end = self._table.end
-        self.awaiting = [] if format_version is None else self._find_awaiting()
+        self.awaiting = [] if format_version is None else self._read_unflushed()
         if self.awaiting:
             self.end = SegmentEnd(self.awaiting[-1].last_zxid, self.awaiting[-1].crc)
         if read_only:
@@ -111,7 +111,7 @@ class Log:
         with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
 
-    def _find_awaiting(self) -> list[Segment]:
+    def _read_unflushed(self) -> list[Segment]:
         current = self._generation.current
         if current.is_closed:
             return []
@@ -125,13 +125,13 @@ class Log:
                 failpoints.hit("log.close.before")
                 self._end_generation(is_closing=True)
         finally:
-            self._let_go()
+            self._close_files()
 
     def abandon(self) -> None:
         """Close the files without flushing, as a crash would."""
-        self._let_go()
+        self._close_files()
 
-    def _let_go(self) -> None:
+    def _close_files(self) -> None:
         self._env.close()
         self._generation.close()
         if self._journal is not None:
@@ -161,15 +161,15 @@ class Log:
                 )
             end_zxid, end_crc = segment.last_zxid, segment.crc
             size += envelope.ENVELOPE_BYTES + len(segment.data)
-        with self._settling:
-            if self._is_ending:
+        with self._journal_lock:
+            if self._must_end_generation:
                 self._end_generation()
-            journal_ = self._writable
+            journal_ = self._writable_journal
             if journal_.has_room(size):
                 self._write_ahead(journal_, segments)
                 self.awaiting.extend(segments)
             else:
-                self._settle(segments)
+                self._flush(segments)
             self.end = SegmentEnd(end_zxid, end_crc)
         failpoints.hit("log.append.after_sync")
 
@@ -233,8 +233,8 @@ class Log:
         """
         if zxid >= self._table.end.zxid:  # Flush first, because the table never purges its own last segment.
             # On a full disk, only segments that are already in the table can be purged.
-            with self._settling, suppress(DiskFullError):
-                self._settle()
+            with self._journal_lock, suppress(DiskFullError):
+                self._flush()
         count, start = self._table.drop_before(zxid, at_most, bytes_max)
         self.start = start or self.start
         return count
@@ -246,7 +246,7 @@ class Log:
         """
         crc = self.crc_at(zxid)
         if crc is None:
-            raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be cut there", where=self.path)
+            raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
         self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
         self._table.drop_after(SegmentEnd(zxid, crc))
         self.end = self._table.end
@@ -268,8 +268,8 @@ class Log:
         try:
             while draft.follow() > SLICE_BYTES:
                 pass
-            with self._settling:
-                self._settle()
+            with self._journal_lock:
+                self._flush()
                 with self._env.writing_held():
                     draft.follow()
                     changed = facts()
@@ -277,8 +277,8 @@ class Log:
                     draft.close()
                     self._env.exchange(draft.file)
                 self.renewed = Renewed(*changed[b"renewed"]) if changed.get(b"renewed") else self.renewed
-                with translating(self._writable.path):
-                    self._writable.wipe()
+                with translating(self._writable_journal.path):
+                    self._writable_journal.wipe()
         finally:
             draft.close()
             shutil.rmtree(self.path / DRAFT, ignore_errors=True)
@@ -425,9 +425,9 @@ class Log:
     # --- internals --------------------------------------------------------------------------------
 
     @property
-    def _writable(self) -> Journal:
+    def _writable_journal(self) -> Journal:
         """The journal. A read-only log does not open it."""
-        assert self._journal is not None, "a log that is only read stays what it is"
+        assert self._journal is not None, "a read-only log cannot be written"
         return self._journal
 
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
@@ -442,10 +442,10 @@ class Log:
             if not isinstance(failure, DiskFullError):
                 self._env.distrust()
             elif journal_.is_doubtful:
-                self._forget_unwritten()
+                self._invalidate_failed_append()
             raise failure from error
 
-    def _forget_unwritten(self) -> None:
+    def _invalidate_failed_append(self) -> None:
         """End the generation, so that recovery ignores a failed append that may have reached the journal anyway.
 
         If that fails too, this raises StorageError and the log rejects all further writes.
@@ -456,7 +456,7 @@ class Log:
             self._env.distrust()
             raise StorageError(f"what is on disk is unknown: {error}") from error
 
-    def _settle(self, more: Sequence[Segment] = ()) -> None:
+    def _flush(self, more: Sequence[Segment] = ()) -> None:
         """Write the unflushed segments, and `more`, to the table in one batch. Then rewind the journal.
 
         Raises DiskFullError, which changes nothing, and StorageError.
@@ -465,7 +465,7 @@ class Log:
         if segments:
             self._table.put(segments, self._generation.current.key)
             self.awaiting = []  # Use a new list, so that a thread that still reads the old one misses nothing.
-        self._writable.rewind()
+        self._writable_journal.rewind()
 
     def _end_generation(self, *, is_closing: bool = False) -> None:
         """Flush the journal and begin a new generation, which invalidates all records in the journal.
@@ -473,10 +473,10 @@ class Log:
         After DiskFullError, the next append retries this first. After any other StorageError, the log rejects all
         further writes.
         """
-        journal_ = self._writable
-        with self._settling:
-            self._is_ending = True
-            self._settle()
+        journal_ = self._writable_journal
+        with self._journal_lock:
+            self._must_end_generation = True
+            self._flush()
             try:
                 # Update the journal first: if it is one generation ahead, recovery knows that the table is complete.
                 with translating(journal_.path):
@@ -487,11 +487,10 @@ class Log:
             except StorageError:
                 self._env.distrust()
                 raise
-            self._is_ending = False
+            self._must_end_generation = False
 
     def _chain(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
-        """Implement `read`. A concurrent flush is safe, because a segment reaches the table before it leaves the list.
-        """
+        """Implement `read`. A concurrent flush is safe, because segments reach the table before leaving the list."""
         previous: SegmentEnd | None = None
         is_over = False
         while not is_over:

@@ -21,11 +21,11 @@ from zkstore.errors import DamageError
 
 logger = logging.getLogger(__name__)
 
-_OWN_FAULTS: Final = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGFPE, signal.SIGILL})
+_CRASH_SIGNALS: Final = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGFPE, signal.SIGILL})
 """The signals with which a corrupt page kills a process."""
 
 _ATTEMPTS: Final = 4
-_PROOFS: Final = 2
+_CRASHES_NEEDED: Final = 2
 
 # The child's script. It imports nothing from zkstore, and leaves ordinary LMDB errors for the parent to find.
 _WALK: Final = """
@@ -47,7 +47,7 @@ def refuse_fatal(path: Path) -> None:
     if not (path / "data.mdb").exists() or not sys.executable:
         return
     command = [sys.executable, "-c", _WALK, str(path)]
-    proofs = 0
+    crashes = 0
     reason = ""
     for _ in range(_ATTEMPTS):
         try:
@@ -60,10 +60,10 @@ def refuse_fatal(path: Path) -> None:
         first_lines = child.stderr.strip().splitlines()[:1]
         reason = first_lines[0] if first_lines else signal.Signals(-child.returncode).name
         # Python itself also aborts when it runs out of memory, which says nothing about the file.
-        if -child.returncode in _OWN_FAULTS and child.stdout and not reason.startswith("Fatal Python error"):
-            proofs += 1
-            if proofs == _PROOFS:
-                raise DamageError(f"LMDB cannot walk the file and gave up ({reason})", where=path)
+        if -child.returncode in _CRASH_SIGNALS and child.stdout and not reason.startswith("Fatal Python error"):
+            crashes += 1
+            if crashes == _CRASHES_NEEDED:
+                raise DamageError(f"LMDB crashed while reading the file ({reason})", where=path)
     logger.warning(
         "%s: a child process could not check this file (%s); the server starts without that check", path, reason
     )

@@ -29,7 +29,7 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 _CRC_BITS: Final = 32
-_NOBODY: Final = 1 << 62
+_FAKE_SESSION_BASE: Final = 1 << 62
 """The base of the fake session ids. No real id matches, because a real one has a timestamp in these bits."""
 
 _NOTE_ORIGIN: Final = Origin("", (("zkstore", "no session: this number keeps the log's CRC as it was"),))
@@ -69,23 +69,23 @@ class Rechaining:
         self.renewed: Renewed | None = None
         self._versions = versions
         self._joint = joint
-        self._named = (0, Tree.new().digest)  # the last digest that reveals no erased data
+        self._safe_digest = (0, Tree.new().digest)  # the last digest that reveals no erased data
         self._prev_crc: int | None = None  # the previous segment's CRC, if it has changed
 
     def __call__(self, segment: Segment) -> Segment:
-        is_digest_past = self._versions.were_there(segment.digest_zxid)
+        is_digest_affected = self._versions.were_there(segment.digest_zxid)
         if segment.first_zxid > self._joint.zxid:
-            if is_digest_past:
-                raise StorageError("the log's newest digests are of trees with what is to be forgotten; try again")
+            if is_digest_affected:
+                raise StorageError("the log's newest digests still cover the data to be erased; try again")
             return segment
-        if not is_digest_past:
-            self._named = segment.digest_zxid, segment.digest
-        changed = self._without(segment)
-        if changed is segment and not is_digest_past and self._prev_crc is None:
+        if not is_digest_affected:
+            self._safe_digest = segment.digest_zxid, segment.digest
+        changed = self._erase(segment)
+        if changed is segment and not is_digest_affected and self._prev_crc is None:
             return segment
         if self.renewed is None:
             self.renewed = Renewed(segment.prev_zxid, self._joint.zxid)
-        digest_zxid, digest = self._named
+        digest_zxid, digest = self._safe_digest
         prev_crc = segment.prev_crc if self._prev_crc is None else self._prev_crc
         changed = segments_.relink(changed, digest_zxid=digest_zxid, digest=digest, prev_crc=prev_crc)
         if segment.last_zxid == self._joint.zxid:
@@ -93,7 +93,7 @@ class Rechaining:
         self._prev_crc = changed.crc
         return changed
 
-    def _without(self, segment: Segment) -> Segment:
+    def _erase(self, segment: Segment) -> Segment:
         """Return the segment without the erased versions. The caller still has to relink it."""
         if not self._versions.wanted.may_stand_in(segment.data):
             return segment
@@ -129,11 +129,11 @@ def with_crc(segment: Segment, crc: int) -> Segment:
             digest_zxid=segment.digest_zxid,
             digest=segment.digest,
             prev_crc=segment.prev_crc,
-            notes=[*notes, OriginNote(AS_BEFORE, _NOBODY | number, _NOTE_ORIGIN)],
+            notes=[*notes, OriginNote(AS_BEFORE, _FAKE_SESSION_BASE | number, _NOTE_ORIGIN)],
         )
 
     joined = with_number(_number_for(crc, lambda number: with_number(number).crc))
-    assert joined.crc == crc, "four neighbouring bytes can give any CRC"
+    assert joined.crc == crc, "four consecutive bytes can produce any CRC"
     return joined
 
 

@@ -93,24 +93,24 @@ def recover(
         if loaded is not None and loaded[1].zxid < log.start.zxid and not loaded[1].restarts_log:
             raise DamageError(f"it is of {loaded[1].zxid:#x}, before the log begins", where=checkpoint.path)
     except DamageError as error:
-        return _recover_without(error, log, checkpoint, snapshots, damaged, up_to_zxid)
+        return _recover_without_checkpoint(error, log, checkpoint, snapshots, damaged, up_to_zxid)
     if loaded is None:
         if log.start.zxid == 0 and snapshots.newest() is None:
             report = RecoveryReport("log" if log.end.zxid else "nothing")
             return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
         missing = DamageError("there is no checkpoint", where=checkpoint.path)
-        return _recover_without(missing, log, checkpoint, snapshots, damaged, up_to_zxid)
+        return _recover_without_checkpoint(missing, log, checkpoint, snapshots, damaged, up_to_zxid)
     tree, mark = loaded
     if mark.restarts_log and log.start != (mark.zxid, mark.crc):
         # The checkpoint has just been installed from elsewhere, so the log and snapshots belong to another history.
         for snapshot in snapshots.all():
             snapshots.remove(snapshot.zxid)
         log.restart(SegmentEnd(mark.zxid, mark.crc))
-    _refuse_forgotten(log, snapshots)
+    _check_log_covers_snapshots(log, snapshots)
     return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
 
 
-def _refuse_forgotten(log: Log, snapshots: Snapshots) -> None:
+def _check_log_covers_snapshots(log: Log, snapshots: Snapshots) -> None:
     """Raise DamageError if a snapshot is ahead of the log. Its txns were once in the log, so the log has lost them."""
     newest = snapshots.newest()
     if newest is not None and newest.zxid > log.end.zxid:
@@ -133,11 +133,11 @@ def replay(tree: Tree, start: SegmentEnd, log: Log, *, up_to_zxid: int | None = 
             f"the log ends at {log.end.zxid:#x} and not at or after the tree's {start.zxid:#x}", log, start.zxid
         )
     with collector_paused():
-        _follow(tree, start, log, up_to_zxid, report)
+        _replay_segments(tree, start, log, up_to_zxid, report)
     return report
 
 
-def _follow(tree: Tree, start: SegmentEnd, log: Log, up_to_zxid: int | None, report: RecoveryReport) -> None:
+def _replay_segments(tree: Tree, start: SegmentEnd, log: Log, up_to_zxid: int | None, report: RecoveryReport) -> None:
     digests = {start.zxid: tree.digest}
     for segment in log.read(start.zxid):
         if up_to_zxid is not None and segment.last_zxid > up_to_zxid:
@@ -179,7 +179,7 @@ def _apply(tree: Tree, segment: Segment, log: Log) -> int:
     return len(txns)
 
 
-def _recover_without(
+def _recover_without_checkpoint(
     reason: DamageError,
     log: Log,
     checkpoint: Checkpoint,
@@ -188,7 +188,7 @@ def _recover_without(
     up_to_zxid: int | None,
 ) -> Recovered:
     """Recover from the newest intact snapshot that the log continues, or else from the log alone."""
-    _refuse_forgotten(log, snapshots)
+    _check_log_covers_snapshots(log, snapshots)
     warnings = [f"The checkpoint cannot be used ({reason})"]
     for snapshot in reversed(snapshots.all()):
         if log.start.zxid > snapshot.zxid:
@@ -211,27 +211,27 @@ def _recover_without(
         warnings.append("Recovered from the log alone, which reaches back to the beginning; nothing is lost")
         recovered.report.warnings = warnings
         return recovered
-    message = ". ".join([*warnings, "No sound snapshot has an unbroken log after it"])
-    refusal = DamageError(message, advice=ADVICE)
-    refusal.zxid = reason.zxid
-    raise refusal from reason
+    message = ". ".join([*warnings, "No intact snapshot has an unbroken log after it"])
+    failure = DamageError(message, advice=ADVICE)
+    failure.zxid = reason.zxid
+    raise failure from reason
 
 
 def _adopt(snapshot: Snapshot, checkpoint: Checkpoint, damaged: Path) -> None:
     """Install a copy of the snapshot as the checkpoint, so that the next checkpoint can build on it."""
-    draft = checkpoint.path.with_name(f".{checkpoint.path.name}.draft")
-    shutil.rmtree(draft, ignore_errors=True)
-    make_directory(draft)
+    temporary = checkpoint.path.with_name(f".{checkpoint.path.name}.draft")
+    shutil.rmtree(temporary, ignore_errors=True)
+    make_directory(temporary)
     try:
         failpoints.hit("recovery.adopt.before_copy")
-        shutil.copyfile(snapshot.path / "data.mdb", draft / "data.mdb")
-        sync_file(draft / "data.mdb")
-        sync_directory(draft)
+        shutil.copyfile(snapshot.path / "data.mdb", temporary / "data.mdb")
+        sync_file(temporary / "data.mdb")
+        sync_directory(temporary)
     except OSError as error:
-        raise translated(error, draft) from error
+        raise translated(error, temporary) from error
     failpoints.hit("recovery.adopt.after_copy")
     checkpoint.move_to(damaged)
-    checkpoint.replace_by(draft)
+    checkpoint.replace_by(temporary)
 
 
 def _damage(message: str, log: Log, zxid: int) -> DamageError:
@@ -260,9 +260,9 @@ def check_stop_note(note: CleanNote, tree: Tree, directory: DataDirectory) -> No
     """Raise DamageError if the recovered tree contradicts the clean-shutdown marker."""
     if tree.zxid < note.zxid:
         raise DamageError(
-            f"the server stopped in order at {note.zxid:#x}, but its data ends at {tree.zxid:#x}",
+            f"the server shut down cleanly at {note.zxid:#x}, but its data ends at {tree.zxid:#x}",
             where=directory.root,
-            advice=f"Files were lost or exchanged. {ADVICE}",
+            advice=f"Files were lost or replaced. {ADVICE}",
         )
     if tree.zxid == note.zxid and tree.digest != note.digest:
         raise DamageError(
@@ -270,7 +270,7 @@ def check_stop_note(note: CleanNote, tree: Tree, directory: DataDirectory) -> No
             f" {tree.digest:016x})",
             zxid=note.zxid,
             where=directory.clean,
-            advice=f"If `zkstore verify {directory.root}` finds nothing else, this note is the damage; remove it then",
+            advice=f"If `zkstore verify {directory.root}` finds nothing else, only this marker is damaged; remove it",
         )
 
 
@@ -283,18 +283,21 @@ def add_repair_advice(error: DamageError, directory: DataDirectory) -> None:
     One repairs the directory, and one restores the newest snapshot whose checksum is valid. Both create a new
     directory.
     """
-    of = f"zkstore verify {quote(str(directory.root))}"
+    verify_command = f"zkstore verify {quote(str(directory.root))}"
     if directory.log_root != directory.root:
-        of += f" --log-directory {quote(str(directory.log_root))}"
-    ways = f"`{of}` lists all damage; `{of} --repair-to NEWDIR` saves the newest tree that is provably right"
+        verify_command += f" --log-directory {quote(str(directory.log_root))}"
+    commands = (
+        f"`{verify_command}` lists all damage;"
+        f" `{verify_command} --repair-to NEWDIR` saves the newest tree that can be verified"
+    )
     if isinstance(error, MisplacedError):
-        ways = f"If that does not help: {ways}"
+        commands = f"If that does not help: {commands}"
     for snapshot in reversed(Snapshots(directory.snapshots).all()):
         with suppress(DamageError):
             snapshots.check(snapshot)
-            ways += (
-                f"; `zkstore restore {quote(str(snapshot.path))} NEWDIR` brings back the newest sound snapshot, which"
+            commands += (
+                f"; `zkstore restore {quote(str(snapshot.path))} NEWDIR` restores the newest intact snapshot, which"
                 f" ends at zxid {snapshot.zxid:#x}"
             )
             break
-    error.args = (f"{str(error).rstrip('.')}. {ways}", *error.args[1:])
+    error.args = (f"{str(error).rstrip('.')}. {commands}", *error.args[1:])

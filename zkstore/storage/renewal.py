@@ -31,7 +31,7 @@ from zkstore.wire.segment import Segment
 DRAFT: Final = ".renewed"
 """The name of the temporary directory in which the new file is built, beside the old one."""
 
-_ZNODES: Final = 2_000
+_BATCH_ZNODES: Final = 2_000
 _LOG_DATABASES: Final = (b"segments", b"meta")
 _KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
 
@@ -43,7 +43,7 @@ class LogEnvironment(Environment):
     def writing_held(self) -> Iterator[None]:
         """Block other writers for the duration of the block. Readers are not affected."""
         self.refuse_distrusted()
-        with self._writing:
+        with self._write_lock:
             yield
 
     def exchange(self, file: Path) -> None:
@@ -51,7 +51,7 @@ class LogEnvironment(Environment):
 
         Raises StorageError. If the swap had already begun, the environment rejects all further writes.
         """
-        with self._unread(), translating(self.path):
+        with self._readers_excluded(), translating(self.path):
             sync_file(file)
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
@@ -97,7 +97,7 @@ class LogDraft:
         batch: list[Segment] = []
         for segment in self._source.read(self._end.zxid, SLICE_BYTES):
             if (segment.prev_zxid, segment.prev_crc) != self._end:
-                raise StorageError("the log was cut meanwhile; try again", where=self._env.path.parent)
+                raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
             self._end = SegmentEnd(segment.last_zxid, segment.crc)
             batch.append(self._change(segment))
             size += len(segment.data)
@@ -107,7 +107,7 @@ class LogDraft:
         if batch:
             self._table.put(batch, _KEY)
         if self._source.end != self._end:
-            raise StorageError("the log was cut meanwhile; try again", where=self._env.path.parent)
+            raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
         return total + size
 
     def finish(self, source: Environment, facts: dict[bytes, Any]) -> None:
@@ -159,7 +159,7 @@ def _copy_znodes(
     """Copy all znodes, and return the change in the tree's digest."""
     difference = 0
     rows = image.znodes(source)
-    while batch := list(islice(rows, _ZNODES)):
+    while batch := list(islice(rows, _BATCH_ZNODES)):
         go_on()
         left: list[tuple[bytes, bytes | None]] = []
         for path, record in batch:

@@ -57,7 +57,7 @@ def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int)
     """
     snapshots = history.snapshots
     if len(snapshots) > max(snapshots_kept, 1):
-        return DropSnapshot(_surplus(history, history_bytes_max))
+        return DropSnapshot(_least_useful_snapshot(history, history_bytes_max))
     used_bytes = history.log_bytes + sum(size for _, size in snapshots)
     if used_bytes <= history_bytes_max or not snapshots:
         return None
@@ -69,7 +69,7 @@ def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int)
     return None
 
 
-def _surplus(history: Holdings, history_bytes_max: int) -> int:
+def _least_useful_snapshot(history: Holdings, history_bytes_max: int) -> int:
     """Return the zxid of the least useful snapshot: the first that is too close to its predecessor, or the oldest."""
     start_zxid, zxids = history.log_start_zxid, [zxid for zxid, _ in history.snapshots]
     begins = zxids if start_zxid else [0, *zxids]  # the zxids from which the log can be replayed
@@ -77,9 +77,9 @@ def _surplus(history: Holdings, history_bytes_max: int) -> int:
     if zxids[0] < start_zxid or not gaps:
         return zxids[0]
     distances = [_txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
-    room_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
+    log_budget_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
     for zxid, txns in zip(begins[1:-1], distances, strict=False):
-        if txns * history.log_bytes * gaps < room_bytes * sum(distances):
+        if txns * history.log_bytes * gaps < log_budget_bytes * sum(distances):
             return zxid
     return zxids[0]
 

@@ -51,9 +51,9 @@ def cut(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
 
 def joined(pieces: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Reassemble rows from chunks in key order. Yield each row with the key of its first chunk."""
-    for key, row_pieces in groupby(pieces, _beginning):
+    for key, row_pieces in groupby(pieces, _row_key):
         yield key, b"".join([piece for _, piece in row_pieces])
 
 
-def _beginning(piece: tuple[bytes, bytes]) -> bytes:
+def _row_key(piece: tuple[bytes, bytes]) -> bytes:
     return piece[0][:KEY_BYTES]

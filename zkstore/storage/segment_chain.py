@@ -13,7 +13,7 @@ from zkstore.errors import DamageError
 from zkstore.wire.segment import Segment
 
 ADVICE: Final = (
-    "Nothing was changed. Keep the directory, and start on a sound copy of it (a backup), on what can be saved of it,"
+    "Nothing was changed. Keep the directory, and start on an intact copy of it (a backup), on what can be saved of it,"
     " or, in an ensemble, on an empty one"
 )
 
@@ -32,7 +32,7 @@ def check(previous: SegmentEnd, segment: Segment, where: Path) -> None:
     if (segment.prev_zxid, segment.prev_crc) != previous:
         raise damage(
             f"the segment from {segment.first_zxid:#x} continues {segment.prev_zxid:#x},"
-            f" crc {segment.prev_crc:08x}, not {previous.zxid:#x}, crc {previous.crc:08x}, which stands before it",
+            f" crc {segment.prev_crc:08x}, not {previous.zxid:#x}, crc {previous.crc:08x}, which precedes it",
             segment.first_zxid,
             where,
         )

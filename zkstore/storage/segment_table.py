@@ -85,7 +85,7 @@ class SegmentTable:
         size = 0
         with self._env.view() as view:
             cursor = view.cursor(db=self._segments)
-            if not self._go_to(cursor, after_zxid + 1):
+            if not self._seek(cursor, after_zxid + 1):
                 return rows
             for row in row_pages.joined(cursor.iternext()):
                 rows.append(row)
@@ -94,14 +94,14 @@ class SegmentTable:
                     break
         return rows
 
-    def _go_to(self, cursor: Any, zxid: int) -> bool:
+    def _seek(self, cursor: Any, zxid: int) -> bool:
         """Move the cursor to the segment that holds `zxid`, or else to the next one, or else to the last one.
 
         Returns False if the table is empty.
         """
         wanted = row_pages.key_of(zxid)
         if cursor.set_range(wanted):
-            first_key = _beginning(cursor)
+            first_key = _row_key(cursor)
             if first_key == wanted or self._decoded(*_row_at(cursor)).prev_zxid < zxid:
                 return bool(cursor.set_range(first_key))
             cursor.set_range(first_key)
@@ -109,11 +109,11 @@ class SegmentTable:
                 return bool(cursor.first())
         elif not cursor.last():
             return False
-        return bool(cursor.set_range(_beginning(cursor)))
+        return bool(cursor.set_range(_row_key(cursor)))
 
     def _decoded(self, key: bytes, stored: bytes) -> Segment:
         if len(key) != row_pages.KEY_BYTES:
-            message = f"a segment is stored under {key!r}, which is no zxid"
+            message = f"a segment is stored under {key!r}, which is not a zxid"
             raise DamageError(message, where=self._path, advice=segment_chain.ADVICE)
         zxid = row_pages.zxid_of(key)
         try:
@@ -156,14 +156,14 @@ class SegmentTable:
             count = size = 0
             has_row = cursor.first()
             while has_row and count < at_most and (bytes_max is None or size < bytes_max):
-                oldest = _beginning(cursor)
+                oldest = _row_key(cursor)
                 if not cursor.set_range(row_pages.after(oldest)):
                     break
                 # Most rows need not be decoded: if the next segment starts by `zxid` + 1, this one ends by `zxid`.
-                if _beginning(cursor) > last_dropped and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
+                if _row_key(cursor) > last_dropped and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
                     break
                 cursor.set_range(oldest)
-                while _beginning(cursor) == oldest:
+                while _row_key(cursor) == oldest:
                     cursor.delete()  # This also moves the cursor to the next chunk.
                     size += row_pages.PIECE_BYTES
                 count += 1
@@ -211,12 +211,12 @@ class SegmentTable:
         self.end = start
 
 
-def _beginning(cursor: Any) -> bytes:
+def _row_key(cursor: Any) -> bytes:
     """Return the key of the first chunk of the row under the cursor."""
     return bytes(cursor.key()[: row_pages.KEY_BYTES])
 
 
 def _row_at(cursor: Any) -> tuple[bytes, bytes]:
     """Return the whole row under the cursor. This moves the cursor."""
-    cursor.set_range(_beginning(cursor))
+    cursor.set_range(_row_key(cursor))
     return next(row_pages.joined(cursor.iternext()))

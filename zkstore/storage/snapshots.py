@@ -36,7 +36,7 @@ from zkstore.storage.large_files import Haste
 logger = logging.getLogger(__name__)
 
 _NAME: Final = re.compile("[0-9a-f]{16}")
-_DRAFT: Final = ".draft"
+_TEMP_NAME: Final = ".draft"
 _READ_BYTES: Final = 1 << 20
 
 
@@ -79,8 +79,8 @@ class Snapshots:
             directory_moves.finish(self.path)
         if snapshot.path.exists():
             return snapshot
-        draft = self.path / _DRAFT
-        self._remove_draft()  # A crash may have left one.
+        draft = self.path / _TEMP_NAME
+        self._remove_temporary()  # A crash may have left one.
         try:
             with translating(self.path):
                 failpoints.hit("snapshot.take.before")
@@ -93,17 +93,17 @@ class Snapshots:
                 failpoints.hit("snapshot.take.after_rename")
                 sync_directory(self.path)
         finally:
-            self._remove_draft()
+            self._remove_temporary()
         return snapshot
 
     def remove(self, zxid: int) -> None:
         """Remove a snapshot. It is renamed first, so that a partly deleted one is never used. Raises StorageError."""
-        self._remove_draft()
+        self._remove_temporary()
         with translating(self.path):
             failpoints.hit("snapshot.remove.before_rename")
-            directory_moves.discard(self.path / f"{zxid:016x}", self.path / _DRAFT)
+            directory_moves.discard(self.path / f"{zxid:016x}", self.path / _TEMP_NAME)
         failpoints.hit("snapshot.remove.after_rename")
-        self._remove_draft()
+        self._remove_temporary()
 
     def replace(self, zxid: int, draft: Path) -> None:
         """Replace a snapshot by the image in `draft`, which is of the same zxid. Raises StorageError.
@@ -124,18 +124,18 @@ class Snapshots:
         try:
             directory_moves.finish(self.path)
         except StorageError as error:
-            logger.error("an old snapshot is not removed. %s", error)
+            logger.error("an old snapshot could not be removed. %s", error)
 
-    def _remove_draft(self) -> None:
+    def _remove_temporary(self) -> None:
         """Delete the temporary directory. Sync its rename first, or a power cut could revive an empty snapshot."""
-        if (self.path / _DRAFT).exists():
+        if (self.path / _TEMP_NAME).exists():
             with translating(self.path):
                 sync_directory(self.path)
-            shutil.rmtree(self.path / _DRAFT, ignore_errors=True)
-        if (self.path / _DRAFT).exists():  # The next snapshot needs that name.
+            shutil.rmtree(self.path / _TEMP_NAME, ignore_errors=True)
+        if (self.path / _TEMP_NAME).exists():  # The next snapshot needs that name.
             left = self.path / f".left-{time.time_ns()}"
             with translating(self.path):
-                directory_moves.move(self.path / _DRAFT, left)
+                directory_moves.move(self.path / _TEMP_NAME, left)
             logger.error("%s: the files of an old snapshot cannot be removed; delete this directory yourself", left)
 
 
@@ -152,7 +152,7 @@ def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tr
         raise
     loaded = image.load(snapshot.path, progress)
     if loaded is None or loaded[1].zxid != snapshot.zxid:
-        raise DamageError("the content is not what the name says", zxid=snapshot.zxid, where=snapshot.path)
+        raise DamageError("the content does not match the name", zxid=snapshot.zxid, where=snapshot.path)
     return loaded
 
 
@@ -172,7 +172,7 @@ def check(snapshot: Snapshot) -> None:
         reason = error.strerror if isinstance(error, OSError) else "its checksum file holds no number"
         raise image.damage(snapshot.path, snapshot.zxid, f"it cannot be read ({reason})") from error
     if actual_crc != written:
-        raise image.damage(file, snapshot.zxid, f"its checksum is {actual_crc:08x}, written was {written:08x}")
+        raise image.damage(file, snapshot.zxid, f"its checksum is {actual_crc:08x}, expected {written:08x}")
 
 
 def size_bytes(snapshot: Snapshot) -> int:
@@ -203,7 +203,7 @@ class Outgoing:
         sessions: the sessions that were alive at that zxid.
     """
 
-    def __init__(self, shared: _Shared, mark: Mark) -> None:
+    def __init__(self, shared: _SharedSnapshot, mark: Mark) -> None:
         self._shared = shared
         self.mark = mark
         self.sessions: dict[int, SessionRecord] = image.sessions(shared.env)
@@ -214,14 +214,14 @@ class Outgoing:
 
     def close(self) -> None:
         """Release the snapshot. No thread may still be reading `rows`."""
-        self._shared.let_go()
+        self._shared.release()
 
 
 class OutgoingTrees:
     """The snapshots that are being sent. Only one thread may use this object, but others may read the rows."""
 
     def __init__(self) -> None:
-        self._open: dict[int, _Shared] = {}
+        self._open: dict[int, _SharedSnapshot] = {}
 
     def open(self, snapshot: Snapshot) -> Outgoing:
         """Open a snapshot for sending. Raises DamageError if its checksum does not match, or if it holds no tree."""
@@ -230,28 +230,28 @@ class OutgoingTrees:
         shared = self._open.get(snapshot.zxid)
         if shared is None or not shared.users:
             check(snapshot)
-            shared = self._open[snapshot.zxid] = _Shared(open_image(snapshot.path))
+            shared = self._open[snapshot.zxid] = _SharedSnapshot(open_image(snapshot.path))
         shared.users += 1  # Count this reader before reading, because another sender may release it in another thread.
         try:
             mark = image.read_mark(shared.env)
             if mark is None or mark.zxid != snapshot.zxid:
-                raise image.damage(snapshot.path, snapshot.zxid, "the content is not what the name says")
+                raise image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
             outgoing = Outgoing(shared, mark)
         except StorageError:
-            shared.let_go()
+            shared.release()
             raise
         self._open = {zxid: other for zxid, other in self._open.items() if other.users or other is shared}
         return outgoing
 
 
-class _Shared:
+class _SharedSnapshot:
     """An open snapshot with a reference count."""
 
     def __init__(self, env: Environment) -> None:
         self.env = env
         self.users = 0
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Drop one reference, and close the snapshot after the last one."""
         self.users -= 1
         if not self.users:

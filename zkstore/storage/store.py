@@ -108,7 +108,7 @@ class Store:
         self._is_suspect = is_suspect
         self._outgoing = OutgoingTrees()
         self._expected: Tree | None = None
-        self._stuck: set[int] = set()  # snapshots that the current purge could not remove
+        self._unremovable: set[int] = set()  # snapshots that the current purge could not remove
 
     @classmethod
     def open(
@@ -186,7 +186,7 @@ class Store:
         return list(self.log.read(recovered.tree.zxid))
 
     def _recover(self, committed_only: bool, loaded: tuple[Tree, Mark] | None) -> Recovered:
-        self._settle_incoming()
+        self._clean_up_incoming()
         self.checkpoint.go_back()
         note, unreadable = recovery.read_stop_note(self.directory)
         newest = self.log.last()
@@ -226,7 +226,7 @@ class Store:
         """
         if zxid < self._checkpoint_zxid:
             raise StorageError(
-                f"the log cannot be cut at {zxid:#x}: the checkpoint is of {self._checkpoint_zxid:#x}",
+                f"the log cannot be truncated at {zxid:#x}: the checkpoint is at {self._checkpoint_zxid:#x}",
                 where=self.directory.root,
             )
         self.log.truncate_after(zxid)
@@ -354,7 +354,9 @@ class Store:
         is_checked = False
         for _ in range(steps_max):
             history = self.history()
-            history = replace(history, snapshots=[each for each in history.snapshots if each[0] not in self._stuck])
+            history = replace(
+                history, snapshots=[each for each in history.snapshots if each[0] not in self._unremovable]
+            )
             drop = retention.next_drop(
                 history, history_bytes_max=self.history_bytes_max, snapshots_kept=self._snapshots_kept
             )
@@ -370,7 +372,7 @@ class Store:
                 break
         else:
             return True
-        self._stuck.clear()
+        self._unremovable.clear()
         return False
 
     def _drop_snapshot(self, zxid: int) -> None:
@@ -378,8 +380,8 @@ class Store:
         try:
             self.snapshots.remove(zxid)
         except StorageError as error:
-            self._stuck.add(zxid)
-            logger.error("the old snapshot of %#x is not removed. %s", zxid, error)
+            self._unremovable.add(zxid)
+            logger.error("the old snapshot of %#x could not be removed. %s", zxid, error)
 
     def history(self) -> retention.Holdings:
         """Return the snapshots and the log that are on disk, with their sizes."""
@@ -400,9 +402,9 @@ class Store:
         known = directory_.reached(self.directory)
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
         past = self.log, self.snapshots, overflowed_zxid
-        if version == versions.FIRST < known.version and _has_overflowed_past(*past):
+        if version == versions.FIRST < known.version and _has_overflowed_history(*past):
             if is_ending and overflowed_zxid <= self._checkpoint_zxid:
-                _drop_overflowed_past(*past)
+                _drop_overflowed_history(*past)
             else:
                 version = known.version
         wanted = directory_.Reached(version, overflowed_zxid if version > versions.FIRST else 0)
@@ -418,7 +420,7 @@ class Store:
 
     # --- internals ----------------------------------------------------------------------------------------
 
-    def _settle_incoming(self) -> None:
+    def _clean_up_incoming(self) -> None:
         """Clean up after a crash: complete an interrupted install, or delete a partly received tree."""
         self.checkpoint.finish_replacing(self.directory.incoming)
         shutil.rmtree(self.directory.incoming, ignore_errors=True)
@@ -527,12 +529,12 @@ def _has_content(file: Path) -> bool:
 # requires a newer release, even if no znode has such a counter now.
 
 
-def _has_overflowed_past(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> bool:
+def _has_overflowed_history(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> bool:
     """Return whether such history exists. `overflowed_zxid` is the last txn that overflowed a counter, or 0."""
     return overflowed_zxid > log.start.zxid or any(map(_has_overflowed, snapshots.all()))
 
 
-def _drop_overflowed_past(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> None:
+def _drop_overflowed_history(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> None:
     """Drop such history. No other thread may write, and the checkpoint must be up to date. Raises StorageError."""
     if overflowed_zxid > log.start.zxid:
         while log.drop_before(overflowed_zxid, PURGE_SEGMENTS) == PURGE_SEGMENTS:

@@ -114,7 +114,7 @@ def test_new_sequential_names_come_after_those_of_a_snapshot(server: Server, cli
 
 def test_what_is_no_snapshot_changes_nothing(server: Server) -> None:
     status, _, answer = http(server, "restore", b"junk")
-    assert (status, "the file is cut" in json.loads(answer)["error"]) == (400, True)
+    assert (status, "the file is truncated" in json.loads(answer)["error"]) == (400, True)
 
 
 @pytest.mark.parametrize(

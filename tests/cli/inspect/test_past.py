@@ -86,7 +86,7 @@ def test_it_is_told_where_a_change_came_from_and_where_that_is_not_known(made: M
         (["/app/never"], "/app/never was never there from 0x0 to 0x2000000"),
         (["/nowhere/at/all"], "there is /, which has "),
         (["app"], "a path begins with a slash"),
-        (["/app", "--at", "2001-01-01"], "lies before history"),
+        (["/app", "--at", "2001-01-01"], "is before the start of the history"),
     ],
 )
 def test_what_was_never_there_is_told_in_one_line(made: Made, command: str, arguments: list[str], words: str) -> None:

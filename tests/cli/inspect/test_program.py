@@ -79,12 +79,12 @@ def test_wrong_usage_ends_with_2(made: Made, arguments: list[str], words: str) -
     [
         (["get", "/none"], "there is no znode /none at 0x20"),
         (["get", "none"], "'none' is not a znode path: a path begins with a slash"),
-        (["ls", "--at", "0x1"], "cannot be seen any more: history reaches over 0x10"),
+        (["ls", "--at", "0x1"], "cannot be seen any more: history covers 0x10"),
         (["ls", "--at", "0x900000000"], "history ends at 0x2"),
-        (["ls", "--at", "1999-01-01"], "lies before history: history reaches over"),
-        (["ls", "--at", "soon"], "is no moment. Write a zxid"),
+        (["ls", "--at", "1999-01-01"], "is before the start of the history: history covers"),
+        (["ls", "--at", "soon"], "is not a time or a zxid. Write a zxid"),
         (["log", "--session", "me"], "'me' is not a session id"),
-        (["grep", "("], "is no regular expression"),
+        (["grep", "("], "is not a regular expression"),
     ],
 )
 def test_no_is_one_line_that_says_what_to_do(tmp_path: Path, arguments: list[str], words: str) -> None:

@@ -73,7 +73,7 @@ def test_the_newest_snapshot_that_is_whole_counts_and_the_others_are_named(tmp_p
 def test_nothing_is_imported_where_the_logs_end_before_a_snapshot_that_cannot_be_read(tmp_path: Path) -> None:
     whole = written.snapshot()
     root = written.place(tmp_path, {"snapshot.0": whole, "snapshot.9": b"ZKSN", "log.1": written.log(creates(1, 4))})
-    with pytest.raises(StorageError, match=r"snapshot\.9: the file is cut.*end before it, at 0x4.*--up-to 0x4"):
+    with pytest.raises(StorageError, match=r"snapshot\.9: the file is truncated.*end before it, at 0x4.*--up-to 0x4"):
         recovered(root)
     assert recovered(root, 4).zxid == 4
 

@@ -34,7 +34,7 @@ def test_fields_are_read_across_pieces_of_any_size(piece_bytes: int) -> None:
 
 
 def test_a_stream_that_ends_too_early_says_where() -> None:
-    with pytest.raises(DamageError, match="file: the file is cut: it ends at byte 10"):
+    with pytest.raises(DamageError, match="file: the file is truncated: it ends at byte 10"):
         window(bytes(10), 3).need(11)
 
 

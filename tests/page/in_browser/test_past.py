@@ -147,7 +147,7 @@ def test_a_moment_that_cannot_be_shown_leaves_the_page_where_it_is(
 ) -> None:
     page = open_page(browser, f"{server.address}#/tree/app", width=360)
     exact = page.get_by_label("Go to a time or zxid")
-    for text, words in (("banana", "'banana' is no moment"), ("0xffffff", "there is no 0xffffff yet")):
+    for text, words in (("banana", "'banana' is not a time"), ("0xffffff", "there is no 0xffffff yet")):
         exact.fill(text)
         exact.press("Enter")
         expect(page.get_by_text(words)).to_be_visible()

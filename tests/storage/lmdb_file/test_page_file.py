@@ -46,7 +46,7 @@ def test_without_any_meta_page_nothing_is_read(file: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content_", "words"),
-    [(b"", "the file is empty"), (b"x", "no LMDB file"), (b"a text\n" * 1000, "no LMDB file")],
+    [(b"", "the file is empty"), (b"x", "not an LMDB file"), (b"a text\n" * 1000, "not an LMDB file")],
 )
 def test_another_file_is_none(tmp_path: Path, content_: bytes, words: str) -> None:
     file = tmp_path / "data.mdb"
@@ -72,5 +72,5 @@ def test_a_page_after_the_end_is_damage(file: Path) -> None:
     with PageFile(file) as found:
         root = opened(found).root
     file.write_bytes(file.read_bytes()[: root.page * 4096 + 100])
-    with PageFile(file) as found, pytest.raises(DamageError, match="the file ends before it"):
+    with PageFile(file) as found, pytest.raises(DamageError, match="the file ends before or within it"):
         content(opened(found))

@@ -121,14 +121,14 @@ def test_damage_of_a_leaf_of_rows_of_one_form_is_found_as_that_of_another(tmp_pa
     node = int.from_bytes(content[24:26], "little")  # the fifth one's
     for at, spoilt, message in (
         (0, b"\x63", "it says that it is page"),
-        (10, b"\x01", "at a level where it cannot be"),
+        (10, b"\x01", "at the wrong level of the tree"),
         (12, b"\x00\x00", "offsets end at 0"),
-        (16, b"\xff\xff", "a node lies outside"),
-        (24, b"\x10\x00", "a node lies outside"),
-        (node, b"\xff\xff", "a value reaches outside"),
-        (node + 2, b"\x01", "a value reaches outside"),
-        (node + 4, b"\x02", "a value reaches outside"),
-        (node + 6, b"\xff\xff", "a value reaches outside"),
+        (16, b"\xff\xff", "a node is outside the page"),
+        (24, b"\x10\x00", "a node is outside the page"),
+        (node, b"\xff\xff", "a value extends past the page"),
+        (node + 2, b"\x01", "a value extends past the page"),
+        (node + 4, b"\x02", "a value extends past the page"),
+        (node + 6, b"\xff\xff", "a value extends past the page"),
     ):
         spoil(file, page * PAGE_BYTES + at, spoilt)
         with pytest.raises(DamageError, match=message):
@@ -188,13 +188,13 @@ def test_a_file_that_ends_too_early_is_found(file: Path) -> None:
     with pytest.raises(DamageError, match=f"has {size - 1} bytes where {size} were written"):
         structure.check(file)
     os.truncate(file, 100)
-    with pytest.raises(DamageError, match="this is no LMDB file"):
+    with pytest.raises(DamageError, match="this is not an LMDB file"):
         structure.check(file)
 
 
 def test_a_file_that_is_something_else_is_found(file: Path) -> None:
     spoil(file, 16, b"AAAA")
-    with pytest.raises(DamageError, match=r"page 0 .* not what an LMDB file begins with"):
+    with pytest.raises(DamageError, match=r"page 0 .* not an LMDB meta page"):
         structure.check(file)
 
 
@@ -211,7 +211,7 @@ def test_pages_of_no_possible_size_are_found(file: Path) -> None:
         (10, b"\x04", "with flags 0x4"),
         (12, b"\xff\xff", "offsets end at 65535"),
         (12, b"\x11\x00", "offsets end at 17"),
-        (16, b"\xf9\x0f", "a node lies outside"),
+        (16, b"\xf9\x0f", "a node is outside the page"),
     ],
 )
 def test_a_spoilt_head_of_a_page_is_found(file: Path, offset: int, content: bytes, message: str) -> None:
@@ -225,7 +225,7 @@ def test_a_value_that_reaches_outside_is_found(file: Path) -> None:
     root = root_of(file, 1)
     (offset,) = Struct("<H").unpack_from(file.read_bytes(), root * PAGE_BYTES + 16)
     spoil(file, root * PAGE_BYTES + offset, b"\xff\xff")
-    with pytest.raises(DamageError, match="a value reaches outside"):
+    with pytest.raises(DamageError, match="a value extends past the page"):
         structure.check(file)
 
 
@@ -251,7 +251,7 @@ def test_metadata_of_txns_that_do_not_follow_each_other_is_found(file: Path) -> 
     """One bit of its number makes the older of two states pass for the newer one."""
     older = PAGE_BYTES - newest_meta(file)
     txn = int.from_bytes(file.read_bytes()[older + 144 : older + 152], "little")
-    for bit, text in ((20, "none follows the other"), (0, "is not written here")):
+    for bit, text in ((20, "are not consecutive"), (0, "belongs on the other meta page")):
         spoil(file, older + 144, (txn ^ 1 << bit).to_bytes(8, "little"))
         with pytest.raises(DamageError, match=text):
             structure.check(file)

@@ -1,8 +1,7 @@
-"""Apache ZooKeeper's data directories: read into a tree with the exact state, and written so that it starts from them.
+"""Reads Apache ZooKeeper's data directories into an exact tree, and writes directories that Apache can start from.
 
-Belongs here: snapshots, transaction logs and epoch files as they lie on disk, and Apache's recovery. The meaning of
-their records is in `zkstore.apache`, and `exchange.new_directory` writes zkstore's own directory.
+This package covers the files: snapshots, transaction logs and epoch files, and Apache's recovery from them.
+`zkstore.apache` interprets their records, and `exchange.new_directory` writes zkstore's own directory.
 
-Read in this order: `layout`, `streams`, `snappy`; `snapshot_reader`, `log_reader`, `recovery`; then
-`snapshot_writer`.
+Read in this order: `layout`, `streams`, `snappy`; `snapshot_reader`, `log_reader`, `recovery`; then `snapshot_writer`.
 """

@@ -16,7 +16,7 @@ from zkstore.storage.image import Progress, collector_paused
 
 
 class Imported(NamedTuple):
-    """What is in the new directory, and what it was made of; the recovery's tree is used up."""
+    """The result of an import: the new directory, and what it was built from. `recovery.tree` has been consumed."""
 
     landed: Landed
     files: ApacheFiles
@@ -33,9 +33,9 @@ def import_directory(
     ignores_digests: bool = False,
     progress: Progress = lambda _: None,
 ) -> Imported:
-    """Make `target` a data directory with the state that an Apache server has in `source`.
+    """Create the data directory `target` from an Apache server's data in `source`.
 
-    Raises StorageError: no such directory, damage, a server that is still writing; nothing is written then.
+    Raises StorageError, and writes nothing, if the source is missing or damaged, or if its server is still writing.
     """
     refuse_unless_empty(target)
     files = layout.find(source, log_directory)

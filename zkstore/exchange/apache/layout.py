@@ -1,11 +1,11 @@
-"""What lies where in the data directory of an Apache ZooKeeper server.
+"""Finds the files in the data directory of an Apache ZooKeeper server.
 
-    dataDir/version-2/snapshot.<zxid>[.gz|.snappy]     the zxid in hex: of the last txn when the snapshot began
-    dataDir/version-2/acceptedEpoch, currentEpoch      members of an ensemble only
+    dataDir/version-2/snapshot.<zxid>[.gz|.snappy]     the last zxid when the snapshot began, in hex
+    dataDir/version-2/acceptedEpoch, currentEpoch      only on ensemble members
     dataLogDir/version-2/log.<zxid>                    the zxid of the first txn in the file
 
-People pack old logs by gzip to save space, and such a `log.<zxid>.gz` is read, too. Apache takes every name that begins
-as these do, `snapshot.1f.bak` included; here a name has to fit entirely, and other names are reported.
+Operators often gzip old logs, so `log.<zxid>.gz` is read too. Apache accepts any name with these prefixes, including
+`snapshot.1f.bak`. Here a name must match exactly, and other names are reported.
 """
 
 from __future__ import annotations
@@ -23,26 +23,26 @@ _CONFIGURATIONS: Final = ("zoo.cfg", "zookeeper.properties")
 
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.gz|\.snappy)?")
 _LOG: Final = re.compile(r"log\.([0-9a-f]{1,16})(\.gz)?")
-_ALIKE: Final = re.compile(r"(?:snapshot|log)\..+")
+_DATA_PREFIX: Final = re.compile(r"(?:snapshot|log)\..+")
 _OTHER_VERSION: Final = re.compile(r"version-[0-9]+")
 _EPOCH: Final = re.compile(r"[0-9]{1,10}")
 
 
 class ApacheFile(NamedTuple):
-    """A snapshot or a log: the zxid in its name, and where it lies."""
+    """A snapshot or a log file: the zxid in its name, and its path."""
 
     zxid: int
     path: Path
 
 
 class ApacheFiles(NamedTuple):
-    """All that a server has left.
+    """The files of one Apache server.
 
     Attributes:
         snapshots, logs: oldest first.
-        accepted_epoch, current_epoch: None where there is no such file, as on a server that was alone.
-        has_server_id: there is a `myid` beside them.
-        unread: names of files that begin as theirs do and go on otherwise.
+        accepted_epoch, current_epoch: None if the file does not exist, as on a standalone server.
+        has_server_id: whether there is a `myid` file.
+        unread: files that are ignored, because only the prefix of their name matches.
     """
 
     snapshots: list[ApacheFile]
@@ -53,7 +53,7 @@ class ApacheFiles(NamedTuple):
     unread: list[str]
 
     def fingerprint(self) -> list[tuple[Path, int, int]]:
-        """What changes when a server writes to any of the files."""
+        """Return the files' sizes and modification times, which change if a server writes to them."""
         try:
             states = [(file.path, file.path.stat()) for file in [*self.snapshots, *self.logs]]
         except OSError as error:
@@ -62,9 +62,9 @@ class ApacheFiles(NamedTuple):
 
 
 def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
-    """The files below `root` (dataDir, or the version-2 in it); the logs below `log_directory` if that is given.
+    """Find the files in `root`, a dataDir or its version-2. The logs are in `log_directory`, if that is given.
 
-    Raises DirectoryUnusableError where there is nothing to be read, and DamageError for a broken epoch file.
+    Raises DirectoryUnusableError if there is nothing to read, and DamageError for a corrupt epoch file.
     """
     if not root.is_dir() and not root.is_symlink():
         raise DirectoryUnusableError(
@@ -105,14 +105,14 @@ def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
 
 
 def lies_by_itself(file: Path) -> bool:
-    """Whether it is in no directory of a server, nor in a copy of one, where logs go on after it."""
+    """Return whether a snapshot is outside any server's directory, or a copy of one, so that no logs follow it."""
     home = file.absolute().parent
     return home.name != VERSION_DIRECTORY and not any(_LOG.fullmatch(entry.name) for entry in home.glob("log.*"))
 
 
 def _version_directory(root: Path) -> Path:
     home = root / VERSION_DIRECTORY
-    for place in (root, home):  # people have the files on another disk, and link to it
+    for place in (root, home):  # Either may be a symlink to another disk.
         refuse_lost_link(place)
     if home.is_dir():
         return home
@@ -132,7 +132,7 @@ def _version_directory(root: Path) -> Path:
 
 
 def _matching(home: Path, pattern: re.Pattern[str]) -> list[ApacheFile]:
-    """One file for each zxid: of a file and its packed copy the file."""
+    """Return one file per zxid, sorted. An uncompressed file is preferred to its compressed copy."""
     by_zxid: dict[int, ApacheFile] = {}
     for entry in sorted(home.iterdir()):
         match = pattern.fullmatch(entry.name)
@@ -142,7 +142,7 @@ def _matching(home: Path, pattern: re.Pattern[str]) -> list[ApacheFile]:
 
 
 def _unread(read: list[ApacheFile], homes: set[Path]) -> list[str]:
-    names = {entry.name for home in homes for entry in home.iterdir() if _ALIKE.fullmatch(entry.name)}
+    names = {entry.name for home in homes for entry in home.iterdir() if _DATA_PREFIX.fullmatch(entry.name)}
     twice = {f"{file.path.name}{suffix}" for file in read for suffix in (".gz", ".snappy")}
     return sorted(names - {file.path.name for file in read} - twice)
 

@@ -1,12 +1,12 @@
-"""One transaction log of Apache's, entry by entry; every checksum in it compared.
+"""Reads Apache's transaction logs entry by entry, and verifies every checksum.
 
     magic "ZKLG", int version, long dbid
     entries, each: long checksum of the body (Adler-32), int length, body, the letter B
-    zeros, because a server has space allotted before it is needed
+    zeros, because a server preallocates the file
 
-A log ends where zeros begin, and where an entry is incomplete: the server died while it wrote that one, so it was never
-acknowledged. An entry that is complete and whose checksum does not fit is damage. So is what looks like an end, where
-more follows it: a server that is started again writes a new file.
+A log ends at the zeros, or at an incomplete entry. The server crashed while it wrote that entry, so it was never
+acknowledged. A complete entry with a wrong checksum is corruption. So is an apparent end with more data after it,
+because a restarted server always begins a new file.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ _FILE_HEADER: Final = Struct(">iiq")
 _ENTRY_HEADER: Final = Struct(">qi")
 _TRAILER: Final = b"B"
 _ENTRY_BEGIN: Final = _TRAILER + bytes(4)
-"""The end of one entry, and of the next one the checksum's upper half."""
+"""The boundary of two entries: the trailer of one, and the upper half of the next one's checksum, which is zero."""
 
 _READ_BYTES: Final = 1 << 20
 
 
 class Entry(NamedTuple):
-    """One txn, where in the file it begins, and the checksum of its body."""
+    """One txn, with its offset in the file and the checksum of its body."""
 
     offset: int
     checksum: int
@@ -48,11 +48,11 @@ class Entry(NamedTuple):
 
 
 class LogReader:
-    """Reads one file; `entries` once.
+    """Reads one log file. Call `entries` only once.
 
     Attributes:
-        ending: once `entries` is through, a sentence about an end that is not as a stopped server leaves it, or None.
-        stopped_at: where there is more after that end, the offset at which the txns end; None elsewhere.
+        ending: after `entries` has finished, a message if the file did not end cleanly, and otherwise None.
+        stopped_at: the offset at which the txns end, if more data follows it, and otherwise None.
     """
 
     def __init__(self, file: ApacheFile) -> None:
@@ -62,7 +62,7 @@ class LogReader:
         self._zxid = 0
 
     def entries(self) -> Iterator[Entry]:
-        """All txns. Raises DamageError, which names the offset, and FormatTooNewError."""
+        """Yield all txns. Raises DamageError, which names the offset, and FormatTooNewError."""
         try:
             with packed.opened(self.file.path) as content:
                 if self._read_header(content):
@@ -71,7 +71,7 @@ class LogReader:
             raise translated(error, self.file.path) from error
 
     def first(self) -> Entry | None:
-        """The first txn, None where there is none."""
+        """Return the first txn, or None if there is none."""
         return next(LogReader(self.file).entries(), None)
 
     def _read_header(self, content: BinaryIO) -> bool:
@@ -110,7 +110,7 @@ class LogReader:
                 self._end_early(offset, has_more=is_filled or _holds_entry(body) or _has_more(content))
                 return
             if adler32(body) != checksum:
-                raise self._damage(offset, "the checksum of an entry does not fit its content")
+                raise self._damage(offset, "the checksum of an entry does not match its content")
             try:
                 header = txns.header_of(body)
             except DamageError as error:
@@ -126,26 +126,26 @@ class LogReader:
         self.stopped_at = offset if has_more else None
 
     def _damage(self, offset: int, message: str) -> DamageError:
-        sound_zxid = self._zxid or self.file.zxid - 1
-        path, advice = self.file.path, up_to_advice(sound_zxid)
+        valid_zxid = self._zxid or self.file.zxid - 1
+        path, advice = self.file.path, up_to_advice(valid_zxid)
         repaired = path.with_name(f"{path.name}.fixed")
         if repaired.exists():
             advice += f"; or put {repaired.name}, which zkTxnLogToolkit has written, in the place of {path.name}"
-        error = DamageError(f"{message}, at byte {offset}, after the txn {sound_zxid:#x}", where=path, advice=advice)
-        error.zxid = sound_zxid + 1
+        error = DamageError(f"{message}, at byte {offset}, after the txn {valid_zxid:#x}", where=path, advice=advice)
+        error.zxid = valid_zxid + 1
         return error
 
 
-def up_to_advice(sound_zxid: int) -> str:
-    """What to do about damage after a txn."""
+def up_to_advice(valid_zxid: int) -> str:
+    """Return the advice for damage after the txn `valid_zxid`."""
     return (
         "Name the directory of another server of the ensemble, or a backup; or give"
-        f" --up-to {sound_zxid:#x} to import what lies before"
+        f" --up-to {valid_zxid:#x} to import the txns before it"
     )
 
 
 def _has_more(content: BinaryIO) -> bool:
-    """Whether anything but zeros follows."""
+    """Return whether the rest of the file contains anything but zeros."""
     while rest := content.read(_READ_BYTES):
         if rest.count(0) != len(rest):
             return True
@@ -153,7 +153,7 @@ def _has_more(content: BinaryIO) -> bool:
 
 
 def _holds_entry(data: bytes) -> bool:
-    """Whether a whole entry begins somewhere after the end of another one."""
+    """Return whether `data` contains an entry's trailer followed by a complete, valid entry."""
     at = data.find(_ENTRY_BEGIN)
     while 0 <= at < len(data) - _ENTRY_HEADER.size:
         checksum, length = _ENTRY_HEADER.unpack_from(data, at + 1)
@@ -165,12 +165,12 @@ def _holds_entry(data: bytes) -> bool:
     return False
 
 
-# --- the txns after a snapshot, each once and in order, from logs that may overlap --------------------
+# --- the txns after a snapshot, deduplicated and in order, from logs that may overlap -----------------
 #
-# A follower whose connection breaks while it catches up is sent the same txns again, and servers of 3.8 log them again:
-# from the middle of a file on, and in files that reach further than the next ones by name. If they were replayed in
-# that order, old txns would undo newer ones. But each zxid is given once. So a txn that was replayed already is
-# skipped, and one that seems to be missing is looked for in the other files.
+# If a follower loses its connection while it catches up, it receives the same txns again, and Apache 3.8 logs them
+# again. The duplicates may start in the middle of a file, and a file may extend past the ones after it. Replaying the
+# files in order would let old txns undo newer ones. But zxids are unique. So a txn that has already been replayed is
+# skipped, and one that seems to be missing is searched for in the other files.
 
 REPEATED: Final = "the server has logged some txns more than once, as after a lost connection; each counts once"
 
@@ -179,25 +179,26 @@ class LogSequence:
     """The txns in `logs` after `start_zxid`.
 
     Attributes:
-        last_zxid: of the newest one so far.
-        notes: once `entries` is through, sentences about what is not as a stopped server leaves it.
+        last_zxid: the newest zxid yielded so far.
+        notes: after `entries` has finished, messages about anomalies in the files.
     """
 
     def __init__(self, logs: Sequence[ApacheFile], start_zxid: int, up_to_zxid: int | None) -> None:
-        """Nothing after `up_to_zxid` is looked at."""
+        """Txns after `up_to_zxid` are ignored."""
         self.last_zxid = start_zxid
         self.notes: list[str] = []
         self._logs = logs
         self._start_zxid = start_zxid
         self._up_to_zxid = up_to_zxid
-        self._checksums: dict[int, tuple[int, array[int]]] = {}  # by epoch: its first zxid here, and one for each txn
+        # epoch -> (its first zxid here, the checksum of each txn)
+        self._checksums: dict[int, tuple[int, array[int]]] = {}
 
     def entries(self) -> Iterator[tuple[ApacheFile, Entry]]:
-        """Each with its file. Raises DamageError where one is missing or damaged, or two have one zxid."""
-        logs, most = self._logs, self._up_to_zxid
+        """Yield each txn with its file. Raises DamageError for a missing or corrupt txn, or two with the same zxid."""
+        logs, limit_zxid = self._logs, self._up_to_zxid
         first = max((index for index, file in enumerate(logs) if file.zxid <= self._start_zxid + 1), default=0)
         for file in logs[first:]:
-            if most is not None and max(self.last_zxid, file.zxid - 1) >= most:
+            if limit_zxid is not None and max(self.last_zxid, file.zxid - 1) >= limit_zxid:
                 yield from self._missing_before(file, 0, file.zxid)
                 return
             reader = LogReader(file)
@@ -205,12 +206,13 @@ class LogSequence:
                 if self._is_known(file, entry):
                     continue
                 yield from self._missing_before(file, entry.offset, entry.header.zxid)
-                if most is not None and entry.header.zxid > most:
+                if limit_zxid is not None and entry.header.zxid > limit_zxid:
                     return
                 yield file, self._next(entry)
-                if self.last_zxid == most:
+                if self.last_zxid == limit_zxid:
                     return
-            if reader.stopped_at is not None and file == logs[-1]:  # else the next file says whether any txn is missing
+            # Otherwise the next file shows whether a txn is missing.
+            if reader.stopped_at is not None and file == logs[-1]:
                 message = "an entry is damaged or missing, and there is more after it"
                 raise refusal(file, reader.stopped_at, message, self.last_zxid)
             if reader.ending is not None:
@@ -222,7 +224,7 @@ class LogSequence:
         return entry
 
     def _is_known(self, file: ApacheFile, entry: Entry) -> bool:
-        """Whether it is in the snapshot, or was replayed. Raises DamageError for another one of the same zxid."""
+        """Return whether the txn is in the snapshot or was replayed. Raises DamageError if it conflicts with that."""
         zxid = entry.header.zxid
         if zxid <= self._start_zxid:
             return True
@@ -232,7 +234,7 @@ class LogSequence:
         if not 0 <= zxid - first_zxid < len(checksums):
             raise refusal(file, entry.offset, f"the txn {zxid:#x} comes after {self.last_zxid:#x}", self.last_zxid)
         if entry.header.kind == txns.ERROR:
-            return True  # 3.9 notes so, without a zxid, what it could not read of a request.
+            return True  # Apache 3.9 logs an unparsable request as an error txn without a zxid of its own.
         if checksums[zxid - first_zxid] != entry.checksum:
             raise refusal(file, entry.offset, f"there are two txns {zxid:#x}, and this is the second one", zxid - 1)
         if REPEATED not in self.notes:
@@ -240,22 +242,24 @@ class LogSequence:
         return True
 
     def _missing_before(self, file: ApacheFile, offset: int, zxid: int) -> Iterator[tuple[ApacheFile, Entry]]:
-        """What should stand before the txn `zxid`, from other files. Raises DamageError if it is nowhere, unless the
-        caller has named an earlier txn as the last."""
+        """Yield the missing txns before `zxid` from the other files.
+
+        Raises DamageError if one is not found, unless `up_to_zxid` is before `zxid`.
+        """
         start = self.last_zxid + 1 if epoch_of(zxid) == epoch_of(self.last_zxid) else zxid & ~0xFFFFFFFF | 1
-        most = zxid if self._up_to_zxid is None else self._up_to_zxid
-        end = min(zxid, most + 1)
+        limit_zxid = zxid if self._up_to_zxid is None else self._up_to_zxid
+        end = min(zxid, limit_zxid + 1)
         if end <= start:
             return
         by_zxid: dict[int, tuple[ApacheFile, Entry]] = {}
         for other in self._logs:
-            with suppress(DamageError):  # What stands before the damage may be all that is needed.
+            with suppress(DamageError):  # The entries before the damage may be all that is needed.
                 for entry in LogReader(other).entries():
                     if start <= entry.header.zxid < end:
                         by_zxid.setdefault(entry.header.zxid, (other, entry))
         for wanted in range(start, end):
             if wanted not in by_zxid:
-                if most < zxid:
+                if limit_zxid < zxid:
                     return
                 message = f"the txns {wanted:#x} to {zxid - 1:#x} are missing before this"
                 raise refusal(file, offset, message, self.last_zxid)
@@ -263,8 +267,8 @@ class LogSequence:
             yield other, self._next(entry)
 
 
-def refusal(file: ApacheFile, offset: int, message: str, sound_zxid: int) -> DamageError:
-    """An error at that place of a log, and what may be imported without it."""
-    error = DamageError(f"{message}, at byte {offset}", where=file.path, advice=up_to_advice(sound_zxid))
-    error.zxid = sound_zxid + 1
+def refusal(file: ApacheFile, offset: int, message: str, valid_zxid: int) -> DamageError:
+    """Return the error for this position in a log, with advice on what can still be imported."""
+    error = DamageError(f"{message}, at byte {offset}", where=file.path, advice=up_to_advice(valid_zxid))
+    error.zxid = valid_zxid + 1
     return error

@@ -1,10 +1,10 @@
-"""Apache's recovery: the newest sound snapshot, and all txns since then, to the exact tree.
+"""Rebuilds an Apache server's exact tree from its newest intact snapshot and all later txns.
 
-Stricter than Apache's own, because these files are never read again once they are imported: a gap between two txns, a
-digest that does not fit or a log that ends before a snapshot which could not be read are refused, and the message names
-the zxid up to which all is sound (`up_to_zxid` stops there).
+This is stricter than Apache's own recovery, because the files are never read again after an import. It rejects a gap
+between txns, a digest mismatch, and a log that ends before an unreadable snapshot. The error names the last valid zxid,
+which can be passed as `up_to_zxid`.
 
-A txn at the end of the log of a member of an ensemble may never have been agreed on; as in Apache's recovery it counts.
+The last txns in an ensemble member's log may never have been committed. They are applied anyway, as in Apache.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ _PROGRESS_TXNS: Final = 10_000
 
 @dataclass(slots=True)
 class Recovery:
-    """What was read from where.
+    """The recovered tree, and the files that it came from.
 
     Attributes:
-        tree: as of `zxid`.
-        snapshot: what it began with; None for a log that goes back to the first txn.
-        logs: those of which a txn was replayed.
-        txns: how many were.
-        notes: sentences about what was not as a stopped server leaves it, or was left out.
+        tree: the tree at `zxid`.
+        snapshot: the snapshot that recovery started from, or None if the logs go back to the first txn.
+        logs: the logs from which at least one txn was replayed.
+        txns: the number of txns replayed.
+        notes: messages about anomalies, and about anything that was skipped.
     """
 
     tree: ApacheTree
@@ -52,7 +52,7 @@ class Recovery:
 def recover(
     files: ApacheFiles, progress: Progress, *, up_to_zxid: int | None = None, ignores_digests: bool = False
 ) -> Recovery:
-    """The tree as the server would have it after a start, or as it was at `up_to_zxid`.
+    """Recover the tree that the server would have after a restart, or the tree at `up_to_zxid`.
 
     Raises DamageError, FormatTooNewError and StorageError.
     """
@@ -63,12 +63,12 @@ def recover(
         if last_zxid < up_to_zxid:
             recovery.notes.append(f"there is nothing between {last_zxid:#x} and {up_to_zxid:#x}")
     else:
-        _refuse_loss(recovery, skipped)
+        _check_nothing_lost(recovery, skipped)
     return recovery
 
 
 def recover_snapshot(file: Path, progress: Progress, *, ignores_digests: bool = False) -> Recovery:
-    """The tree of one snapshot that was taken away from its server. Raises DamageError where no logs complete it."""
+    """Load a single snapshot without logs. Raises DamageError if it is fuzzy, and so needs the logs."""
     tree, digest = snapshot_reader.read(ApacheFile(0, file), progress)
     if digest is not None and digest.digest != tree.wrapped_digest and not ignores_digests:
         raise DamageError(
@@ -84,7 +84,7 @@ def recover_snapshot(file: Path, progress: Progress, *, ignores_digests: bool = 
 def _load_snapshot(
     files: ApacheFiles, progress: Progress, up_to_zxid: int | None
 ) -> tuple[Recovery, SnapshotDigest | None, list[tuple[ApacheFile, StorageError]]]:
-    """The newest snapshot that can be read, or an empty tree where a log begins at the beginning."""
+    """Load the newest readable snapshot, or an empty tree if the logs start with the first txn."""
     skipped: list[tuple[ApacheFile, StorageError]] = []
     notes = []
     for file in reversed(files.snapshots):
@@ -115,7 +115,10 @@ def _load_snapshot(
 
 
 def _may_hold_more(read: ReadSnapshot, zxid: int, up_to_zxid: int) -> bool:
-    """Whether a snapshot may hold effects of txns after `up_to_zxid`; of one from before 3.6 its znodes tell."""
+    """Return whether a snapshot may contain effects of txns after `up_to_zxid`.
+
+    Before 3.6 a snapshot has no digest, so the zxids in its znodes decide.
+    """
     if read.digest is None:
         return read.tree.newest_zxid() > up_to_zxid
     if read.digest.zxid < up_to_zxid:
@@ -124,7 +127,7 @@ def _may_hold_more(read: ReadSnapshot, zxid: int, up_to_zxid: int) -> bool:
 
 
 def _from_the_beginning(files: ApacheFiles) -> Recovery:
-    """A server of 3.4 writes no snapshot before the first one is due."""
+    """Start from an empty tree. A 3.4 server writes no snapshot until the first one is due."""
     first = LogReader(files.logs[0]).first()
     if first is None or counter_of(first.header.zxid) != 1 or not _is_first_epoch(files.logs):
         raise StorageError(
@@ -143,15 +146,18 @@ def _first_tree() -> ApacheTree:
 
 
 def _is_first_epoch(logs: list[ApacheFile]) -> bool:
-    """Whether nothing was written in an epoch before these logs. An ensemble may have had several leaders by then; the
-    first create tells, for it says how many children its parent has had."""
+    """Return whether no znode was created in an epoch before these logs.
+
+    An ensemble may have had several leaders before its first write, so the epoch alone does not tell. The first create
+    does, because it records how many children its parent has ever had.
+    """
     if epoch_of(logs[0].zxid) <= 1:
         return True
     tree = _first_tree()
     count = len(tree.nodes)
     for file in logs:
         for entry in LogReader(file).entries():
-            with suppress(DamageError, ProtocolError, StructError):  # The replay will tell.
+            with suppress(DamageError, ProtocolError, StructError):  # The replay reports the error.
                 txns.apply(tree, entry.header, entry.body)
             if len(tree.nodes) > count:
                 return sum(split(raw)[1].created for raw in tree.nodes.values()) == len(tree.nodes) - count
@@ -168,63 +174,64 @@ def _replay(
     up_to_zxid: int | None,
     ignores_digests: bool,
 ) -> int:
-    """All txns after the snapshot; returns the last zxid."""
-    proof = _Proof(recovery, digest, ignores_digests)
+    """Replay all txns after the snapshot, and return the last zxid."""
+    digest_check = _DigestCheck(recovery, digest, ignores_digests)
     sequence = LogSequence(logs, recovery.zxid, up_to_zxid)
     for file, entry in sequence.entries():
         header = entry.header
         if not recovery.logs or (file is not recovery.logs[-1] and file not in recovery.logs):
             recovery.logs.append(file)
         try:
-            named = txns.apply(recovery.tree, header, entry.body)
-        except (DamageError, ProtocolError, StructError) as error:  # the last: a number too large to store
+            recorded = txns.apply(recovery.tree, header, entry.body)
+        # StructError means a number that is too large to store.
+        except (DamageError, ProtocolError, StructError) as error:
             raise refusal(
                 file, entry.offset, f"the txn {header.zxid:#x} cannot be read ({error})", recovery.zxid
             ) from error
         recovery.zxid = header.zxid
         recovery.txns += 1
-        proof.look(file, header.zxid, named)
+        digest_check.after_txn(file, header.zxid, recorded)
         if recovery.txns % _PROGRESS_TXNS == 0:
             progress(f"{file.path.name}: {recovery.txns:,} txns replayed")
     recovery.notes += sequence.notes
-    proof.end()
+    digest_check.end()
     return recovery.zxid
 
 
-class _Proof:
-    """Compares the tree's digest with the ones that the files name.
+class _DigestCheck:
+    """Compares the tree's digest with the digests in the files.
 
-    A snapshot names the digest at a zxid, and may hold some of the txn that was under way then, too. So the tree
-    is exact from the first digest that fits, at that zxid or later; after that, none may differ.
+    A snapshot records the digest at one zxid, but it is fuzzy and may also contain part of the next txn. So the tree is
+    known to be exact from the first matching digest, at that zxid or later. After that, every digest must match.
     """
 
     def __init__(self, recovery: Recovery, digest: SnapshotDigest | None, ignores: bool) -> None:
         self._recovery = recovery
-        self._awaited = digest
+        self._snapshot_digest = digest
         self._ignores = ignores
         self._is_exact = False
-        self._last_misfit: tuple[ApacheFile | None, int, int, int] | None = None
+        self._last_mismatch: tuple[ApacheFile | None, int, int, int] | None = None
         if digest is not None and digest.zxid <= recovery.zxid:
-            # Lower where a leader began its epoch before it wrote this: nothing happened in between.
+            # The digest's zxid is lower if a leader began its epoch just before the snapshot, with no txn in between.
             self._compare(recovery.snapshot, digest.zxid, digest.digest)
 
-    def look(self, file: ApacheFile, zxid: int, named: int | None) -> None:
-        """Called after each replayed txn: compare the tree with the digests named for its zxid."""
-        awaited = self._awaited
-        if awaited is not None and not self._is_exact:
-            if zxid < awaited.zxid:
+    def after_txn(self, file: ApacheFile, zxid: int, recorded: int | None) -> None:
+        """Compare the tree with the digests recorded for `zxid`. Call this after each replayed txn."""
+        snapshot_digest = self._snapshot_digest
+        if snapshot_digest is not None and not self._is_exact:
+            if zxid < snapshot_digest.zxid:
                 return
-            if zxid == awaited.zxid:
-                self._compare(self._recovery.snapshot, zxid, awaited.digest)
-        if named is not None:
-            self._compare(file, zxid, named)
+            if zxid == snapshot_digest.zxid:
+                self._compare(self._recovery.snapshot, zxid, snapshot_digest.digest)
+        if recorded is not None:
+            self._compare(file, zxid, recorded)
 
     def end(self) -> None:
-        """Called after the last txn. Raises StorageError where the tree is not what the files say."""
-        awaited = self._awaited
+        """Raise StorageError if the tree does not match the files. Call this after the last txn."""
+        snapshot_digest = self._snapshot_digest
         if self._is_exact or self._ignores:
             return
-        held_zxid = self._recovery.tree.newest_zxid() if awaited is None else awaited.zxid
+        held_zxid = self._recovery.tree.newest_zxid() if snapshot_digest is None else snapshot_digest.zxid
         if self._recovery.zxid < held_zxid:
             raise StorageError(
                 f"this snapshot holds some of the txns up to {held_zxid:#x}, and the logs end at"
@@ -234,22 +241,22 @@ class _Proof:
                 f" ran, give --up-to {self._recovery.zxid:#x} to begin with an older snapshot, or name the directory of"
                 " another server of the ensemble",
             )
-        if self._last_misfit is not None:
-            raise _misfit(*self._last_misfit)
+        if self._last_mismatch is not None:
+            raise _digest_mismatch(*self._last_mismatch)
 
-    def _compare(self, file: ApacheFile | None, zxid: int, named: int) -> None:
+    def _compare(self, file: ApacheFile | None, zxid: int, recorded: int) -> None:
         actual = self._recovery.tree.wrapped_digest
-        if actual == named:
+        if actual == recorded:
             self._is_exact = True
         elif self._is_exact and not self._ignores:
-            raise _misfit(file, zxid, named, actual)
+            raise _digest_mismatch(file, zxid, recorded, actual)
         else:
-            self._last_misfit = file, zxid, named, actual
+            self._last_mismatch = file, zxid, recorded, actual
 
 
-def _misfit(file: ApacheFile | None, zxid: int, named: int, actual: int) -> DamageError:
+def _digest_mismatch(file: ApacheFile | None, zxid: int, recorded: int, actual: int) -> DamageError:
     return DamageError(
-        f"the tree's digest is {actual:016x}, this file says {named:016x}",
+        f"the tree's digest is {actual:016x}, this file says {recorded:016x}",
         zxid=zxid,
         where=None if file is None else file.path,
         advice="The server's files do not lead to the tree that it had. Name the directory of another server of"
@@ -257,8 +264,8 @@ def _misfit(file: ApacheFile | None, zxid: int, named: int, actual: int) -> Dama
     )
 
 
-def _refuse_loss(recovery: Recovery, skipped: list[tuple[ApacheFile, StorageError]]) -> None:
-    """A snapshot that cannot be read does no harm where the logs go on to it."""
+def _check_nothing_lost(recovery: Recovery, skipped: list[tuple[ApacheFile, StorageError]]) -> None:
+    """Raise StorageError if the logs end before an unreadable snapshot, because txns would then be lost."""
     for file, error in skipped:
         if recovery.zxid < file.zxid and counter_of(file.zxid):
             raise StorageError(

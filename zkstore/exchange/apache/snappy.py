@@ -1,9 +1,9 @@
-"""Snappy as snappy-java frames it, for reading: the form of Apache's `snapshot.compression.method=snappy`.
+"""A decoder for snappy-java's stream format, which Apache uses with `snapshot.compression.method=snappy`.
 
-    82 "SNAPPY" 00, int version, int lowest version that can read it; then for each block: int length, block
+    82 "SNAPPY" 00, int version, int lowest compatible version; then for each block: int length, block
 
-A block is what Snappy's format description calls compressed data: the length of the content, then literals and copies
-of what came before. Reading that is short enough not to ask every user for one more compiled library.
+A block is raw Snappy data: the uncompressed length, followed by literals and back-references. The decoder is so short
+that it is not worth another compiled dependency.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ _BLOCK_BYTES_MAX: Final = 64 << 20
 
 
 def blocks(file: BinaryIO, where: Path) -> Iterator[bytes]:
-    """The content, a block at a time. Raises DamageError where it is not what snappy-java writes, or cut."""
+    """Yield the decompressed blocks. Raises DamageError if the file is corrupt or truncated."""
     if not file.read(_HEADER_BYTES).startswith(MAGIC):
         raise DamageError("this does not begin as a file that was compressed by snappy-java", where=where)
     while head := file.read(INT32.size):
         length = INT32.unpack(head)[0] if len(head) == INT32.size else -1
         if not 0 <= length <= _BLOCK_BYTES_MAX:
-            raise DamageError(f"a block of {length} bytes cannot be: the file is cut or damaged", where=where)
+            raise DamageError(f"a block cannot have {length} bytes: the file is truncated or damaged", where=where)
         block = file.read(length)
         if len(block) < length:
             raise DamageError("the file ends within a block", where=where)
@@ -39,7 +39,7 @@ def blocks(file: BinaryIO, where: Path) -> Iterator[bytes]:
 
 
 def decompress(block: bytes) -> bytes:
-    """The content of one block. Raises ValueError or IndexError for one that is none."""
+    """Decompress one block. Raises ValueError or IndexError if it is invalid."""
     size, at = _varint(block)
     if size > _BLOCK_BYTES_MAX:
         raise ValueError(f"it claims {size} bytes")
@@ -70,7 +70,7 @@ def decompress(block: bytes) -> bytes:
 
 
 def _copy(content: bytearray, offset: int, length: int) -> None:
-    """Repeat what stands `offset` bytes before the end; a copy longer than that repeats itself."""
+    """Append `length` bytes from `offset` bytes before the end. A longer copy than `offset` repeats itself."""
     start = len(content) - offset
     if offset == 0 or start < 0:
         raise ValueError("a copy from before the beginning")

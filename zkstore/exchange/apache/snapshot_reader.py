@@ -1,12 +1,12 @@
-"""One snapshot of Apache's, all of it, into an `ApacheTree`; every checksum in it compared.
+"""Reads an Apache snapshot into an `ApacheTree`, and verifies every checksum.
 
     magic "ZKSN", int version, long dbid
-    sessions, ACLs and znodes, as `zkstore.apache.snapshot_records` has them
-    long checksum, string "/"
-    3.6 and later: long zxid, int version, long digest; and a checksum as above
-    3.9 and later: long last zxid; and a checksum as above
+    sessions, ACLs and znodes; see `zkstore.apache.snapshot_records`
+    the seal: long checksum, string "/"
+    3.6 and later: long zxid, int version, long digest; and another seal
+    3.9 and later: long last zxid; and another seal
 
-Only the length of the rest of the file shows which of the last two parts are there.
+Only the remaining length of the file shows which of the last two parts are present.
 """
 
 from __future__ import annotations
@@ -37,27 +37,27 @@ _ENDINGS: Final = {
     _LAST_ZXID_BYTES + _SEAL_BYTES: (False, True),
     _DIGEST_BYTES + _LAST_ZXID_BYTES + 2 * _SEAL_BYTES: (True, True),
 }
-"""Bytes after the znodes' seal, and whether they hold a digest and the last zxid."""
+"""Maps the number of bytes after the first seal to whether they hold a digest, and whether they hold the last zxid."""
 
 
 class SnapshotDigest(NamedTuple):
-    """The digest that a snapshot names: of the tree as of `zxid`, at which its last znode was written."""
+    """The digest in a snapshot: that of the tree at `zxid`, when the snapshot's last znode was written."""
 
     zxid: int
     digest: int
 
 
 class ReadSnapshot(NamedTuple):
-    """A snapshot as it was read: the tree, fuzzy as it is, and its digest if it names one."""
+    """A loaded snapshot: its tree, which may be fuzzy, and its digest, if it has one."""
 
     tree: ApacheTree
     digest: SnapshotDigest | None
 
 
 def read(file: ApacheFile, progress: Callable[[str], None]) -> ReadSnapshot:
-    """Read a snapshot; `progress` gets a report now and then.
+    """Read a snapshot, and report to `progress` periodically.
 
-    Raises DamageError for whatever is not as a server wrote it, and FormatTooNewError.
+    Raises DamageError if the file is corrupt, and FormatTooNewError.
     """
     tree = ApacheTree()
     try:
@@ -76,7 +76,7 @@ def read(file: ApacheFile, progress: Callable[[str], None]) -> ReadSnapshot:
 
 
 def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
-    """The ACLs of a snapshot's znodes, which stand at its beginning. Raises OSError and DamageError."""
+    """Yield a snapshot's ACLs without reading its znodes, which come later. Raises OSError and DamageError."""
     tree = ApacheTree()
     with path.open("rb") as content:
         window = StreamWindow(pieces(content, path), path, lambda: None)
@@ -96,7 +96,7 @@ def _read_header(window: StreamWindow) -> None:
 
 
 def refuse_version(version: int, where: Path) -> None:
-    """Raise unless a snapshot's or log's header names the one version that there has been since 2008."""
+    """Raise unless the header of a snapshot or log has version 2, the only one in use since 2008."""
     if version > FORMAT_VERSION:
         raise FormatTooNewError(
             f"file format {version}; only {FORMAT_VERSION} is known, which Apache ZooKeeper 3.0 to 3.9 write",
@@ -116,7 +116,7 @@ def _feed(window: StreamWindow, reading: Iterator[int]) -> None:
 
 
 def _read_ending(window: StreamWindow) -> SnapshotDigest | None:
-    """What newer servers write after the znodes."""
+    """Read the parts that newer servers write after the znodes, and return the digest, if there is one."""
     left = window.available(_DIGEST_BYTES + _LAST_ZXID_BYTES + 2 * _SEAL_BYTES + 1)
     if left not in _ENDINGS:
         raise window.damage(f"{left} bytes or more follow, which is no known ending")
@@ -128,7 +128,7 @@ def _read_ending(window: StreamWindow) -> SnapshotDigest | None:
         if zxid and version == DIGEST_VERSION:
             digest = SnapshotDigest(zxid, value & 0xFFFFFFFFFFFFFFFF)
     if has_last_zxid:
-        window.int64()  # the zxid in the file's name counts
+        window.int64()  # The zxid in the file's name is used instead.
         _check_seal(window)
     return digest
 

@@ -1,6 +1,6 @@
-"""A snapshot that Apache ZooKeeper 3.4 to 3.9 start from, with everything that 3.9 writes.
+"""Writes a snapshot in the format of Apache ZooKeeper 3.9, from which 3.4 to 3.9 can start.
 
-Since 3.6 a server checks the digest at the end; one that does not know a part of the ending ignores it.
+Servers since 3.6 verify the digest at the end. Older servers ignore the trailing parts that they do not know.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ _PIECE_ZNODES: Final = 2_000
 _PROGRESS_PIECES: Final = 5
 
 JUTE_MAXBUFFER: Final = 0xFFFFF
-"""What a server takes at most in one field, unless jute.maxbuffer says otherwise: twice this, when it reads a file."""
+"""Apache's default for jute.maxbuffer, the limit for one field. When it reads a file, it allows twice as much."""
 
 
 class SnapshotWritten(NamedTuple):
-    """What was written.
+    """A summary of an exported snapshot.
 
     Attributes:
-        strangers: sessions whose clients cannot come back, because Apache derives passwords in its own way.
-        ttl_znodes: how many there are; Apache knows them with `zookeeper.extendedTypesEnabled=true` only.
-        containers: how many there are; ZooKeeper 3.4 does not know them.
-        data_bytes_max: of the largest znode.
+        strangers: the number of sessions that cannot reconnect, because Apache derives a different password.
+        ttl_znodes: the number of TTL znodes. Apache supports them only with `zookeeper.extendedTypesEnabled=true`.
+        containers: the number of containers. ZooKeeper 3.4 does not support them.
+        data_bytes_max: the size of the largest znode's data.
     """
 
     snapshot: Path
@@ -62,15 +62,15 @@ class SnapshotWritten(NamedTuple):
     data_bytes_max: int
 
 
-class _Sums:
+class _Totals:
     def __init__(self) -> None:
         self.digest = self.znodes = self.ttl_znodes = self.containers = self.data_bytes_max = 0
 
 
 def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> SnapshotWritten:
-    """Make a directory that can be a server's dataDir: version-2/ with one snapshot and the epochs.
+    """Create a directory that Apache can use as its dataDir: version-2/ with one snapshot and the epoch files.
 
-    Raises DirectoryUnusableError for one that is not empty, and StorageError; nothing is left then.
+    Raises DirectoryUnusableError if `out` is not empty, and StorageError. A failure leaves nothing behind.
     """
     refuse_unless_empty(out)
     was_there = out.exists()
@@ -83,7 +83,7 @@ def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str],
         current = max(epochs.current, epoch)
         replace_file(hidden / "currentEpoch", b"%d" % current)
         replace_file(hidden / "acceptedEpoch", b"%d" % max(epochs.accepted, current))
-        sums = _write_snapshot(content, hidden / f"snapshot.{content.zxid:x}", progress)
+        totals = _write_snapshot(content, hidden / f"snapshot.{content.zxid:x}", progress)
         hidden.rename(home)
         sync_directory(out)
     except OSError as error:
@@ -95,35 +95,35 @@ def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str],
     strangers = sum(session.password != password_of(number) for number, session in content.sessions.items())
     return SnapshotWritten(
         home / f"snapshot.{content.zxid:x}",
-        sums.digest & DIGEST_MASK,
-        sums.znodes,
+        totals.digest & DIGEST_MASK,
+        totals.znodes,
         len(content.sessions),
         strangers,
-        sums.ttl_znodes,
-        sums.containers,
-        sums.data_bytes_max,
+        totals.ttl_znodes,
+        totals.containers,
+        totals.data_bytes_max,
     )
 
 
-def _write_snapshot(content: Content, path: Path, progress: Callable[[str], None]) -> _Sums:
+def _write_snapshot(content: Content, path: Path, progress: Callable[[str], None]) -> _Totals:
     keys = _acl_keys(content)
-    sums = _Sums()
+    totals = _Totals()
     with draft(path) as file:
         checksum = 1
-        for piece in _pieces(content, keys, sums, progress):
+        for piece in _pieces(content, keys, totals, progress):
             checksum = adler32(piece, checksum)
             file.write(piece)
-        digest = _DIGEST.pack(content.zxid, DIGEST_VERSION, sums.digest & DIGEST_MASK)
+        digest = _DIGEST.pack(content.zxid, DIGEST_VERSION, totals.digest & DIGEST_MASK)
         for ending in (b"", digest, jute.int64(content.zxid)):
             checksum = adler32(ending, checksum)
             seal = jute.int64(checksum) + jute.buffer(ROOT)
             checksum = adler32(seal, checksum)
             file.write(ending + seal)
-    return sums
+    return totals
 
 
 def _acl_keys(content: Content) -> dict[tuple[Acl, ...], int]:
-    """All ACLs but the open one, numbered as Apache does; they stand before the znodes, so it takes a look at all."""
+    """Number all ACLs except the open one, as Apache does. They precede the znodes, so this needs an extra pass."""
     keys: dict[tuple[Acl, ...], int] = {}
     for _, record in content.znodes():
         extras = records_.extras_of(record)
@@ -133,7 +133,7 @@ def _acl_keys(content: Content) -> dict[tuple[Acl, ...], int]:
 
 
 def _pieces(
-    content: Content, keys: dict[tuple[Acl, ...], int], sums: _Sums, progress: Callable[[str], None]
+    content: Content, keys: dict[tuple[Acl, ...], int], totals: _Totals, progress: Callable[[str], None]
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
     yield jute.vector(_SESSION.pack(number, session.timeout_ms) for number, session in content.sessions.items())
@@ -141,30 +141,30 @@ def _pieces(
     piece: list[bytes] = []
     size = 0
     for path, record in checked(content):
-        piece.append(_znode(path, record, keys, sums))
-        sums.znodes += 1
+        piece.append(_znode(path, record, keys, totals))
+        totals.znodes += 1
         size += len(record)
         if len(piece) == _PIECE_ZNODES or size >= _PIECE_BYTES:
             yield b"".join(piece)
             piece, size = [], 0
-        if sums.znodes % (_PIECE_ZNODES * _PROGRESS_PIECES) == 0:
-            progress(f"{so_far(sums.znodes, znode_count(content))} znodes written")
+        if totals.znodes % (_PIECE_ZNODES * _PROGRESS_PIECES) == 0:
+            progress(f"{so_far(totals.znodes, znode_count(content))} znodes written")
     yield b"".join(piece) + jute.buffer(ROOT)
 
 
-def _znode(path: bytes, record: bytes, keys: dict[tuple[Acl, ...], int], sums: _Sums) -> bytes:
+def _znode(path: bytes, record: bytes, keys: dict[tuple[Acl, ...], int], totals: _Totals) -> bytes:
     stat, extras = records_.stat_of(record), records_.extras_of(record)
     key, owner, has_overflowed = OPEN_ACL_KEY, stat.ephemeral_owner, False
     if extras is not None:
         has_overflowed = extras.has_overflowed
         owner = extras.owner
         key = OPEN_ACL_KEY if extras.acl == OPEN_ACL else keys[extras.acl]
-        sums.ttl_znodes += is_ttl(owner)
-        sums.containers += owner == records_.CONTAINER_OWNER
+        totals.ttl_znodes += is_ttl(owner)
+        totals.containers += owner == records_.CONTAINER_OWNER
     created = children_created(stat.cversion, stat.num_children, has_overflowed=has_overflowed)
     raw_stat = RawStat(*stat[:5], created, stat.aversion, owner, 0, stat.pzxid)
     content, raw_tail = jute.buffer(records_.data_of(record)), raw_stat.encode()
     name = b"" if path == ROOT else path
-    sums.digest += node_digest(name, content + raw_tail)
-    sums.data_bytes_max = max(sums.data_bytes_max, stat.data_length)
+    totals.digest += node_digest(name, content + raw_tail)
+    totals.data_bytes_max = max(totals.data_bytes_max, stat.data_length)
     return jute.buffer(name) + content + jute.int64(key) + raw_tail[:-16] + raw_tail[-8:]

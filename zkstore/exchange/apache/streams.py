@@ -1,5 +1,7 @@
-"""A snapshot's bytes as one stream, whatever compressed it, in a window that slides: a file of any size takes the
-memory of one piece. Alongside goes Apache's checksum, Adler-32 of all uncompressed bytes since the beginning."""
+"""Reads a snapshot, compressed or not, through a sliding window, so that memory holds only one chunk.
+
+The window also computes Apache's checksum, the Adler-32 of all uncompressed bytes so far.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +18,17 @@ from zkstore.model.integers import unpack_int32
 PIECE_BYTES: Final = 1 << 20
 
 FIELD_BYTES_MAX: Final = 64 << 20
-"""A longer string or buffer is taken for damage; Apache's own bound, jute.maxbuffer, is 1 MiB unless it was raised."""
+"""A longer string or buffer is treated as corruption. Apache's own limit, jute.maxbuffer, is 1 MiB by default."""
 
 _LONG: Final = Struct(">q")
 _GZIP_MAGIC: Final = b"\x1f\x8b"
-_GZIP_WINDOW: Final = 31  # zlib's number for a gzip header and the largest window
+_GZIP_WINDOW: Final = 31  # zlib's wbits for a gzip header and the largest window
 
 
 def pieces(file: BinaryIO, where: Path) -> Iterator[bytes]:
-    """The uncompressed content in pieces of about a megabyte. Raises DamageError.
+    """Return the uncompressed content in chunks of about a megabyte. Raises DamageError.
 
-    A server gives a packed file a name that says so; people rename what they keep.
+    The compression is detected by the suffix or by the magic number, because operators rename files.
     """
     begin = file.read(len(snappy.MAGIC))
     file.seek(0)
@@ -46,15 +48,15 @@ def _gunzipped(file: BinaryIO, where: Path) -> Iterator[bytes]:
                 packed = unpacker.unconsumed_tail
         yield unpacker.flush()
     except zlib.error as error:
-        raise DamageError(f"what gzip packed cannot be unpacked ({error})", where=where) from error
+        raise DamageError(f"the gzip data cannot be decompressed ({error})", where=where) from error
     if not unpacker.eof:
-        raise DamageError("the packed file is cut", where=where)
+        raise DamageError("the compressed file is truncated", where=where)
 
 
 class StreamWindow:
-    """Part of a stream: `data[at:]` is what comes next. Its owner moves `at`, and calls `need` where more is wanted.
+    """A sliding window on a stream. `data[at:]` is unread. The caller advances `at`, and calls `need` for more.
 
-    `progress` is called for each new piece.
+    `progress` is called for each new chunk.
     """
 
     def __init__(self, source: Iterator[bytes], where: Path, progress: Callable[[], None]) -> None:
@@ -68,40 +70,42 @@ class StreamWindow:
 
     @property
     def offset(self) -> int:
-        """Of the next byte in the uncompressed stream."""
+        """The offset of the next byte in the uncompressed stream."""
         return self._before + self.at
 
     def need(self, count: int) -> None:
-        """Have the next `count` bytes in `data`, after `at`. Raises DamageError where the stream ends before."""
+        """Ensure that `data` has `count` bytes after `at`. Raises DamageError if the stream ends first."""
         if len(self.data) - self.at < count and not self._fill(count):
-            raise DamageError(f"the file is cut: it ends at byte {self._before + len(self.data)}", where=self.where)
+            raise DamageError(
+                f"the file is truncated: it ends at byte {self._before + len(self.data)}", where=self.where
+            )
 
     def available(self, count: int) -> int:
-        """How many bytes follow, if these are fewer than `count`; else at least so many."""
+        """Try to buffer `count` bytes, and return how many are buffered. Fewer means that the stream ends there."""
         if len(self.data) - self.at < count:
             self._fill(count)
         return len(self.data) - self.at
 
     def checksum(self) -> int:
-        """Adler-32 of everything before the next byte."""
+        """Return the Adler-32 of all bytes before `offset`."""
         return zlib.adler32(memoryview(self.data)[: self.at], self._checksum)
 
     def int32(self) -> int:
-        """The next number of 32 bits."""
+        """Read a 32-bit integer."""
         self.need(4)
         value: int = unpack_int32(self.data, self.at)[0]
         self.at += 4
         return value
 
     def int64(self) -> int:
-        """The next number of 64 bits."""
+        """Read a 64-bit integer."""
         self.need(8)
         value: int = _LONG.unpack_from(self.data, self.at)[0]
         self.at += 8
         return value
 
     def buffer(self) -> bytes | None:
-        """The next bytes after their length; None for null."""
+        """Read a length-prefixed buffer, or return None for null."""
         length = self.length()
         if length < 0:
             return None
@@ -110,7 +114,7 @@ class StreamWindow:
         return self.data[self.at - length : self.at]
 
     def length(self) -> int:
-        """A length; -1 for null. Raises DamageError for one that cannot be."""
+        """Read a length, which is -1 for null. Raises DamageError if it is out of range."""
         length = self.int32()
         if not -1 <= length <= FIELD_BYTES_MAX:
             self.at -= 4
@@ -118,7 +122,7 @@ class StreamWindow:
         return length
 
     def damage(self, message: str) -> DamageError:
-        """An error at this place."""
+        """Return an error that names the current offset."""
         return DamageError(f"{message}, at byte {self.offset}", where=self.where)
 
     def _fill(self, count: int) -> bool:

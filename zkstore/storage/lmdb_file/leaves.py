@@ -20,7 +20,7 @@ Columns = tuple[Sequence[bytes], Sequence[bytes]]
 """Rows as two parallel sequences: keys and values."""
 
 
-class _Alike(NamedTuple):
+class _UniformLayout(NamedTuple):
     """The layout of a leaf whose rows have equal lengths and were inserted in key order.
 
     Attributes:
@@ -35,12 +35,12 @@ class _Alike(NamedTuple):
 
 
 @lru_cache(maxsize=256)
-def _alike(page_bytes: int, count: int, key_bytes: int, value_bytes: int) -> _Alike:
+def _uniform_layout(page_bytes: int, count: int, key_bytes: int, value_bytes: int) -> _UniformLayout:
     pad = "x" * (key_bytes + value_bytes & 1)
     nodes = Struct("<" + f"Q{key_bytes}s{value_bytes}s{pad}" * count)
     node_bytes = nodes.size // count
     offsets = tuple(range(page_bytes - node_bytes, page_bytes - nodes.size - 1, -node_bytes))
-    return _Alike(offsets, nodes, (value_bytes | key_bytes << 48,) * count)
+    return _UniformLayout(offsets, nodes, (value_bytes | key_bytes << 48,) * count)
 
 
 def alike_leaves(
@@ -55,12 +55,12 @@ def alike_leaves(
     node_bytes = _NODE_BYTES + key_bytes + low + 1 & ~1
     if flags | high or offsets[-1] != page_bytes - len(offsets) * node_bytes:
         return 0, ((), ())
-    alike = _alike(page_bytes, len(offsets), key_bytes, low)
-    if offsets != alike.offsets:
+    layout = _uniform_layout(page_bytes, len(offsets), key_bytes, low)
+    if offsets != layout.offsets:
         return 0, ((), ())
     keys: list[bytes] = []
     values: list[bytes] = []
-    unpack_from, heads, first_node = alike.nodes.unpack_from, alike.heads, offsets[-1]
+    unpack_from, heads, first_node = layout.nodes.unpack_from, layout.heads, offsets[-1]
     head_bytes = _HEADER_BYTES + 2 * len(offsets)
     head = content[at + _NUMBER_BYTES : at + head_bytes]
     count = 0

@@ -115,7 +115,7 @@ class PageFile:
     """
 
     def __init__(self, path: Path) -> None:
-        self._seen_bytes = 0  # the cached length of the file
+        self._cached_size_bytes = 0  # the cached length of the file
         self.path = path
         self.troubles: list[str] = []
         self.taken_back: WayBack | None = None
@@ -173,10 +173,10 @@ class PageFile:
             raise self.damage("the file is empty")
         metas = self.metas()
         self.troubles = [str(meta) for meta in metas if isinstance(meta, DamageError)]
-        sound = [meta for meta in metas if isinstance(meta, Meta)]
-        if not sound:
-            raise self.damage(f"neither of the two meta pages is sound ({'; '.join(self.troubles)})")
-        return max(sound)
+        valid = [meta for meta in metas if isinstance(meta, Meta)]
+        if not valid:
+            raise self.damage(f"neither of the two meta pages is valid ({'; '.join(self.troubles)})")
+        return max(valid)
 
     def refuse_moved(self, txnid: int) -> None:
         """Raise MovedOnError if a writer may have reused the pages of transaction `txnid`."""
@@ -198,10 +198,10 @@ class PageFile:
             raise self.page_damage(number, f"it says that it is page {own_number} with flags {flags:#x}")
         count = (lower - _HEADER_BYTES) >> 1
         if lower & 1 or not _HEADER_BYTES < lower <= upper <= self.page_bytes:
-            raise self.page_damage(number, f"its {count} nodes lie from {upper} on and their offsets end at {lower}")
+            raise self.page_damage(number, f"its {count} nodes start at {upper} and their offsets end at {lower}")
         offsets: tuple[int, ...] = offsets_of(count).unpack_from(content, _HEADER_BYTES)
         if min(offsets) < upper or max(offsets) > self.page_bytes - _NODE_BYTES:
-            raise self.page_damage(number, "a node lies outside")
+            raise self.page_damage(number, "a node is outside the page")
         return TreePage(number, kind == _LEAF, offsets, content)
 
     def branches(self, page: TreePage) -> tuple[list[bytes], list[int]]:
@@ -211,10 +211,10 @@ class PageFile:
             low, high, top, key_bytes = _NODE.unpack_from(page.content, offset)
             keys.append(_key_at(page.content, offset))
             if len(keys[-1]) < key_bytes:
-                raise self.page_damage(page.number, "a key reaches outside")
+                raise self.page_damage(page.number, "a key extends past the page")
             children.append(low | high << 16 | top << 32)
         if len(children) < 2:
-            raise self.page_damage(page.number, "a branch without a fork")
+            raise self.page_damage(page.number, "a branch has fewer than two children")
         return keys, children
 
     def place(self, page: TreePage, key: bytes) -> int:
@@ -263,7 +263,7 @@ class PageFile:
                 values.append(read(_NUMBER.unpack_from(content, at)[0], length)[0])
                 large_bytes += length
             else:
-                raise self.page_damage(page.number, "a value reaches outside")
+                raise self.page_damage(page.number, "a value extends past the page")
             keys.append(content[offset + _NODE_BYTES : at])
             if large_bytes > large_bytes_max:
                 break
@@ -283,11 +283,11 @@ class PageFile:
         """Read `length` bytes from the start of a page."""
         at = number * self.page_bytes
         # Checked first, because a damaged length could exhaust the memory.
-        if at + length > self._seen_bytes:
-            self._seen_bytes = self.size_bytes
-        content = self._read(number, at, length) if at + length <= self._seen_bytes else b""
+        if at + length > self._cached_size_bytes:
+            self._cached_size_bytes = self.size_bytes
+        content = self._read(number, at, length) if at + length <= self._cached_size_bytes else b""
         if len(content) < length:
-            raise self.page_damage(number, "the file ends before it, or within")
+            raise self.page_damage(number, "the file ends before or within it")
         return content
 
     def damage(self, message: str) -> DamageError:
@@ -314,7 +314,7 @@ class PageFile:
             meta = _decode_meta(number, self._read(number, at, _HEAD_BYTES))
             if isinstance(meta, Meta) and at in (0, meta.free.value_bytes):
                 return meta.free.value_bytes
-        raise self.damage("this is no LMDB file: neither meta page is where it should be")
+        raise self.damage("this is not an LMDB file: neither meta page is where it should be")
 
     def _heads(self) -> list[bytes]:
         return [self._read(number, number * self.page_bytes, _HEAD_BYTES) for number in (0, 1)]
@@ -324,7 +324,7 @@ class PageFile:
         if isinstance(meta, str):
             return self.page_damage(number, meta)
         if meta.free.value_bytes != self.page_bytes:
-            return self.page_damage(number, f"it speaks of pages of {meta.free.value_bytes} bytes")
+            return self.page_damage(number, f"it declares pages of {meta.free.value_bytes} bytes")
         return meta
 
 
@@ -340,10 +340,10 @@ def _decode_meta(number: int, head: bytes) -> Meta | str:
     page, _, flags, _, _ = _PAGE.unpack_from(head)
     magic, version, _, _, free, main, last_page, txnid = _META.unpack_from(head, _HEADER_BYTES)
     if (magic, version, page, flags & _KINDS) != (_MAGIC, _VERSION, number, _METADATA):
-        return "it is not what an LMDB file begins with"
+        return "it is not an LMDB meta page"
     meta = Meta(txnid, last_page, decode_root(free), decode_root(main), number)
     if meta.free.value_bytes not in _PAGE_SIZES:
-        return f"it speaks of pages of {meta.free.value_bytes} bytes"
+        return f"it declares pages of {meta.free.value_bytes} bytes"
     return meta
 
 

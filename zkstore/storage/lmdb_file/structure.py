@@ -33,7 +33,7 @@ from zkstore.storage.lmdb_file.page_file import (
 )
 
 _NUMBER: Final = Struct("<Q")
-_WHOLE_NUMBERS, _OF_ONE_FILE = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
+_INTEGER_KEY, _NO_SUBDIR = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
 _STRAY_PAGES_MAX: Final = 1024
 _METAS: Final = 2
 _FREE_LIST: Final = "the list of free pages"
@@ -93,7 +93,7 @@ class Structure:
             for _ in self.columns(name):
                 pass
         for page in self._free_lists:
-            self._use(page, _FREE_LIST, is_free=True)
+            self._mark_used(page, _FREE_LIST, is_free=True)
         self._free_lists = []
         # Each page should be in use or free. Only a far too high count is an error: LMDB would map that much memory.
         known = self._used.count(1) + len(self._beyond)
@@ -119,17 +119,15 @@ class Structure:
             if isinstance(meta, DamageError):
                 raise meta
             if meta.txnid and meta.txnid % _METAS != meta.number:
-                raise self._file.page_damage(meta.number, f"txn {meta.txnid} is not written here")
+                raise self._file.page_damage(meta.number, f"txn {meta.txnid} belongs on the other meta page")
             metas.append(meta)
         older, newest = sorted(metas)
         if newest.txnid and newest.txnid != older.txnid + 1:
             first, second = (meta.txnid for meta in metas)
-            raise self._file.damage(
-                f"its metadata is of the txns {first} and {second}, of which none follows the other"
-            )
-        if newest.free.flags & ~_OF_ONE_FILE != _WHOLE_NUMBERS:
+            raise self._file.damage(f"its metadata is of the txns {first} and {second}, which are not consecutive")
+        if newest.free.flags & ~_NO_SUBDIR != _INTEGER_KEY:
             raise self._file.damage(f"{_FREE_LIST} has flags {newest.free.flags:#x}")
-        self._refuse_odd(_TABLE_LIST, newest.main)
+        self._check_flags(_TABLE_LIST, newest.main)
         return newest
 
     # --- a table's pages, level by level ------------------------------------------------------------
@@ -144,7 +142,7 @@ class Structure:
         else:
             level = [root.page]
             for _ in range(root.depth - 1):
-                level = list(self._below(level, what))
+                level = list(self._child_pages(level, what))
         keys: list[bytes] = []
         values: list[bytes] = []
         for numbers, content in self._contents(level, what):
@@ -165,7 +163,7 @@ class Structure:
                 f"{what} should have {counted} branch, leaf and overflow pages and entries; it has {self._counts}"
             )
 
-    def _below(self, branches: Sequence[int], what: str) -> Iterator[int]:
+    def _child_pages(self, branches: Sequence[int], what: str) -> Iterator[int]:
         """Yield the page numbers of the next level down."""
         for numbers, content in self._contents(branches, what):
             for at, number in enumerate(numbers):
@@ -189,13 +187,13 @@ class Structure:
     def _page(self, number: int, content: bytes, at: int, *, is_leaf: bool) -> TreePage:
         page = self._file.decoded(number, content[at * self._page_bytes : (at + 1) * self._page_bytes])
         if page.is_leaf != is_leaf:
-            raise self._file.page_damage(number, "it stands at a level where it cannot be")
+            raise self._file.page_damage(number, "it is at the wrong level of the tree")
         return page
 
     def _large(self, first: int, length: int) -> tuple[bytes, int]:
         """Read an overflow value, and mark its pages as in use."""
         value, pages = self._file.large(first, length)
-        self._use_run(first, pages, "a large value")
+        self._mark_run_used(first, pages, "a large value")
         self._counts[2] += pages
         # Drop values that nobody needs. One run of leaves can refer to most of a log, and the process would keep that
         # memory after startup.
@@ -212,10 +210,10 @@ class Structure:
         if len(value) != ROOT_BYTES:
             raise self._file.damage(f"database {name!r} is described in {len(value)} bytes")
         root = decode_root(value)
-        self._refuse_odd(f"database {name!r}", root)
+        self._check_flags(f"database {name!r}", root)
         return root
 
-    def _refuse_odd(self, what: str, root: Root) -> None:
+    def _check_flags(self, what: str, root: Root) -> None:
         if root.flags or root.value_bytes:
             size = f" and a value size of {root.value_bytes}" if root.value_bytes else ""
             raise self._file.damage(f"{what} has flags {root.flags:#x}{size}")
@@ -226,17 +224,17 @@ class Structure:
         """Yield groups of pages, each as their numbers and their concatenated content."""
         for at in range(0, len(numbers), _RUN_PAGES):
             some = numbers[at : at + _RUN_PAGES]
-            yield some, b"".join([self._run(first, count, what) for first, count in _runs(some)])
+            yield some, b"".join([self._read_run(first, count, what) for first, count in _runs(some)])
 
-    def _run(self, first: int, count: int, what: str) -> bytes:
+    def _read_run(self, first: int, count: int, what: str) -> bytes:
         """Read consecutive pages and mark them as in use. On failure, read them one by one to find the bad page."""
-        self._use_run(first, count, what)
+        self._mark_run_used(first, count, what)
         if count > 1 and not failpoints.are_armed():
             with suppress(StorageError):
                 return self._file.read(first, count * self._page_bytes)
         return b"".join([self._file.read(page, self._page_bytes) for page in range(first, first + count)])
 
-    def _use_run(self, first: int, count: int, what: str) -> None:
+    def _mark_run_used(self, first: int, count: int, what: str) -> None:
         """Mark consecutive pages as in use. If anything is wrong, mark them one by one to find the bad page."""
         end = first + count
         is_in_file = first >= _METAS and end * self._page_bytes <= self._size
@@ -244,11 +242,10 @@ class Structure:
             self._used[first:end] = b"\1" * count
         else:
             for page in range(first, end):
-                self._use(page, what)
+                self._mark_used(page, what)
 
-    def _use(self, page: int, what: str, *, is_free: bool = False) -> None:
-        """Mark a page as seen. A free page may be beyond the end of the file, because it may never have been written.
-        """
+    def _mark_used(self, page: int, what: str, *, is_free: bool = False) -> None:
+        """Mark a page as seen. A free page may never have been written, so the file may end before it."""
         if not _METAS <= page < self._pages:
             raise self._file.damage(f"{what} refers to page {page}; there are {self._pages}")
         if not is_free and (page + 1) * self._page_bytes > self._size:

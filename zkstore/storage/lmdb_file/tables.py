@@ -113,7 +113,7 @@ class Table:
             if stop is not None and rows and rows[-1][0] >= stop:
                 rows = [row for row in rows if row[0] < stop]
             if rows and rows[0][0] <= last:
-                rows = self._disordered(rows, last, damage)
+                rows = self._drop_out_of_order(rows, last, damage)
             if rows:
                 last = rows[-1][0]
                 yield rows
@@ -146,7 +146,7 @@ class Table:
             at = file.place(page, key)
             return file.rows(page, at - 1)[0] if at else None
         if not 1 < depth <= DEPTH_MAX:
-            raise file.page_damage(number, "it stands at a level where it cannot be")
+            raise file.page_damage(number, "it is at the wrong level of the tree")
         keys, children = file.branches(page)
         # The row is in this child, unless all of its keys are greater. Then it is in the previous child.
         first = bisect_right(keys, key, 1) - 1
@@ -156,7 +156,7 @@ class Table:
                 return row
         return None
 
-    def _disordered(self, rows: Rows, last: bytes, damage: list[DamageError] | None) -> Rows:
+    def _drop_out_of_order(self, rows: Rows, last: bytes, damage: list[DamageError] | None) -> Rows:
         error = self._file.damage("its keys are out of order")
         if damage is None:
             raise error
@@ -177,7 +177,7 @@ class _Walk:
         self._depth = root.depth
         self._seen: set[int] = set()
         self._stack: list[Iterator[int]] = []  # for each level, the children that are yet to be visited
-        self._left: tuple[TreePage, int] | None = None  # where to resume in a leaf with large values
+        self._resume_at: tuple[TreePage, int] | None = None  # where to resume in a leaf with large values
         if root.page != NO_PAGE:
             if root.depth > DEPTH_MAX:
                 raise file.damage(f"a table is {root.depth} levels deep")
@@ -193,7 +193,7 @@ class _Walk:
             rows += leaf
             if stop is not None and leaf and leaf[-1][0] >= stop:
                 return rows, True
-            if self._left is not None:
+            if self._resume_at is not None:
                 break
         return rows, False
 
@@ -201,15 +201,15 @@ class _Walk:
         """Return the next leaf's rows, or None after the last leaf. Raises DamageError."""
         while self._stack:
             try:
-                if self._left is not None:
-                    return self._some(*self._left)
+                if self._resume_at is not None:
+                    return self._leaf_rows(*self._resume_at)
                 number = next(self._stack[-1], None)
                 if number is None:
                     self._stack.pop()
                     continue
                 rows = self._enter(number)
             except DamageError as error:
-                self._left = None
+                self._resume_at = None
                 if self._damage is None:
                     raise
                 self._damage.append(error)
@@ -223,23 +223,23 @@ class _Walk:
         file = self._file
         page = file.page(number)
         if number in self._seen:
-            raise file.page_damage(number, "it stands in two places")
+            raise file.page_damage(number, "it is referenced twice")
         self._seen.add(number)
         if page.is_leaf != (len(self._stack) == self._depth):
-            raise file.page_damage(number, "it stands at a level where it cannot be")
+            raise file.page_damage(number, "it is at the wrong level of the tree")
         if page.is_leaf:
-            return self._some(page, 0)
+            return self._leaf_rows(page, 0)
         keys, children = file.branches(page)
         first = bisect_right(keys, self._start, 1) - 1 if self._start else 0
         self._stack.append(iter(children[first:]))
         return None
 
-    def _some(self, page: TreePage, first: int) -> Rows:
+    def _leaf_rows(self, page: TreePage, first: int) -> Rows:
         """Return a leaf's rows from `first` on. If large values cut that short, remember where to resume."""
         rows = self._file.rows(page, first, flags_known=self._flags_known)
         keys = [key for key, _ in rows]
         if any(map(ge, keys, keys[1:])):
             raise self._file.page_damage(page.number, "its keys are out of order")
         first += len(rows)
-        self._left = (page, first) if first < len(page.offsets) else None
+        self._resume_at = (page, first) if first < len(page.offsets) else None
         return rows

@@ -79,8 +79,8 @@ def _a_journal_that_is_written_anew_before_the_table_has_it(patch: Patch) -> Non
             self._journal.rewind()
             raise
 
-    settling = Log._settle
-    patch.setattr(Log, "_settle", settle)
+    settling = Log._flush
+    patch.setattr(Log, "_flush", settle)
 
 
 def _a_rename_before_the_content_is_safe(patch: Patch) -> None:
@@ -121,7 +121,7 @@ def _a_snapshot_whose_name_is_not_safe_when_its_files_go(patch: Patch) -> None:
 def _a_cut_that_leaves_its_segments_valid(patch: Patch) -> None:
     def cut(self: Log, zxid: int) -> None:
         with patch.context() as once:
-            once.setattr(Log, "_end_generation", Log._settle)
+            once.setattr(Log, "_end_generation", Log._flush)
             cutting(self, zxid)
 
     cutting = Log.truncate_after
