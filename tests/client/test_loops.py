@@ -230,13 +230,13 @@ def test_a_ping_thread_keeps_the_session_while_the_loop_is_blocked(live: Server,
             connect(live.address, timeout_ms=1500, ping_thread=True) as kept,
             connect(live.address, timeout_ms=1500) as lost,
         ):
-            terms = await kept.term(), await lost.term()
-            with terms[0].relied_on(), terms[1].relied_on():
+            leases = await kept.session_lease(), await lost.session_lease()
+            with leases[0].relied_on(), leases[1].relied_on():
                 time.sleep(2)
-                assert [term.is_over for term in terms] == [False, True]
-                assert await terms[0].client.exists("/") is not None
+                assert [lease.is_over for lease in leases] == [False, True]
+                assert await leases[0].client.exists("/") is not None
                 with pytest.raises(SessionLostError):
-                    await terms[1].client.exists("/")
+                    await leases[1].client.exists("/")
 
     run(use)
 

@@ -57,7 +57,7 @@ ORIGINALS = {
     for name, each in vars(module).items()
     if isinstance(each, type) and each.__module__ == module.__name__
 }
-ONLY_IN_THE_LOOP = {"term", "in_background", "held_by"}
+ONLY_IN_THE_LOOP = {"session_lease", "term", "in_background", "held_by"}
 """What recipes are built of."""
 
 

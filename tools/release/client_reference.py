@@ -22,7 +22,8 @@ _MARKUP: Final = re.compile(r"`[^`]*`|([*<\[])")
 def reference() -> str:
     """Functions, classes, their twins for threads, errors and constants."""
     public = {name: getattr(zkstore.client, name) for name in sorted(zkstore.client.__all__)}
-    classes = [each for each in public.values() if inspect.isclass(each)]
+    aliases = {name: each for name, each in public.items() if inspect.isclass(each) and each.__name__ != name}
+    classes = [each for name, each in public.items() if inspect.isclass(each) and name not in aliases]
     errors = [each for each in classes if issubclass(each, Exception)]
     others = [each for each in classes if each not in errors]
     others.sort(key=lambda each: (each.__name__.startswith("Blocking"), each is not zkstore.client.Client))
@@ -32,6 +33,7 @@ def reference() -> str:
             parts += [f"## {name}", _signature(name, value), *_paragraphs(value.__doc__)]
     for each in others:
         parts += _class(each, others)
+    parts += [f"## {name}\n\nAn alias of `{each.__name__}`." for name, each in aliases.items()]
     parts.append("## Errors")
     for each in errors:
         bases = " and ".join(f"`{base.__name__}`" for base in each.__bases__)

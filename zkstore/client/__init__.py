@@ -71,7 +71,7 @@ if TYPE_CHECKING:
     from zkstore.client.recipes.service_formats import Endpoint, Instance
     from zkstore.client.recipes.setting import LiveSetting, SettingChanges
     from zkstore.client.session.connection import dial_tcp, dial_tls
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease, Term
     from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
     from zkstore.client.threads.objects import (
         BlockingAnnouncement,
@@ -152,9 +152,10 @@ else:
         "ReadLock": "recipes.lock",
         "Registration": "recipes.registration",
         "Semaphore": "recipes.lock",
+        "SessionLease": "session_lease",
         "SettingChanges": "recipes.setting",
         "Slice": "history",
-        "Term": "term",
+        "Term": "session_lease",
         "Watch": "watching",
         "Znode": "recipes.mirror_copy",
         "connect": "client",
@@ -259,6 +260,7 @@ __all__ = [
     "Registration",
     "RequestError",
     "Semaphore",
+    "SessionLease",
     "SessionLostError",
     "SessionState",
     "SettingChanges",

@@ -21,7 +21,7 @@ from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.deadline import Lifetime
 from zkstore.client.session.session import Session
 from zkstore.client.session.state import SessionState
-from zkstore.client.term import Term
+from zkstore.client.session_lease import SessionLease
 from zkstore.client.watch_table import PathWatch, WatchTable
 from zkstore.client.watching import Watch
 from zkstore.errors import ConnectionLossError, NoWatcherError
@@ -77,7 +77,7 @@ class Client(Operations):
         self._servers = servers
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
-        self._term: tuple[Lifetime, Term] | None = None
+        self._lease: tuple[Lifetime, SessionLease] | None = None
 
     def __repr__(self) -> str:
         return f"<Client of {self._servers}, {self.state.value}>"
@@ -107,20 +107,27 @@ class Client(Operations):
     ) -> None:
         await self.close()
 
-    async def term(self, *, is_patient: bool = True) -> Term:
+    async def session_lease(self, *, is_patient: bool = True) -> SessionLease:
         """Return the lease of the current session, after waiting for a session if there is none.
 
-            term = await client.term()
-            print(term.session_id, term.time_left_s)
+            lease = await client.session_lease()
+            print(lease.session_id, lease.time_left_s)
 
         After the first call, the client abandons a session at its deadline and opens a new one, unless you passed
         `renew_session=False`. Every recipe calls this method. With `is_patient=False`, a client with `wait=False`
         raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
         """
         life = await self._session.live(is_patient=is_patient)
-        if self._term is None or self._term[0] is not life:
-            self._term = life, Term(self._session, life, self._chroot, self._acl)
-        return self._term[1]
+        if self._lease is None or self._lease[0] is not life:
+            self._lease = life, SessionLease(self._session, life, self._chroot, self._acl)
+        return self._lease[1]
+
+    async def term(self, *, is_patient: bool = True) -> SessionLease:
+        """An alias of `session_lease`.
+
+        lease = await client.term()
+        """
+        return await self.session_lease(is_patient=is_patient)
 
     async def retry(
         self, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts, tries_max: int | None = TRIES_MAX

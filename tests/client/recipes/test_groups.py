@@ -90,7 +90,7 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
                 async with registration:
                     await rest.wait()
 
-            await client.term()
+            await client.session_lease()
             proxy.is_down, proxy.lose_answer = loses_answer, Opcode.MULTI if loses_answer else None
             tasks.start_soon(register)
             await until(lambda: not client.state.is_connected if loses_answer else registration.is_registered)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from zkstore.client import Client, SessionState, Stat, Watch
+from zkstore.client import Client, SessionLease, SessionState, Stat, Term, Watch
 from zkstore.errors import ConnectionLossError, SessionLostError, UnimplementedError
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -113,13 +113,13 @@ async def test_what_follows_a_long_silence_depends_on_renew_session(
         assert [state.value async for state in states if state is not SessionState.CLOSED] == ["connected", *after]
 
 
-async def test_the_end_of_a_term_ends_its_watches_and_its_requests_stay_out_of_the_next(
+async def test_the_end_of_a_lease_ends_its_watches_and_its_requests_stay_out_of_the_next(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
-        term, watch, ends, start = await client.term(), Watch(), [], trio.current_time()
-        term.on_end(lambda: ends.append(trio.current_time() - start))
-        term.on_end(lambda: ends.append(-1))()
+        lease, watch, ends, start = await client.session_lease(), Watch(), [], trio.current_time()
+        lease.on_end(lambda: ends.append(trio.current_time() - start))
+        lease.on_end(lambda: ends.append(-1))()
         await client.exists("/", watch=watch)
         ensemble.is_silent = True
         with pytest.raises(SessionLostError, match="was given up"):
@@ -127,21 +127,21 @@ async def test_the_end_of_a_term_ends_its_watches_and_its_requests_stay_out_of_t
         assert ends == [pytest.approx(9.5)]
         ensemble.is_silent = False
         assert await client.exists("/") == STAT
-        assert (await client.term()).session_id == 2
+        assert (await client.session_lease()).session_id == 2
         with pytest.raises(SessionLostError):
-            await term.client.exists("/")
+            await lease.client.exists("/")
 
 
-async def test_a_term_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
+async def test_a_lease_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
     server: Any, connect: Connect, autojump_clock: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(server), connect() as client:
-        term = await client.term()
+        lease = await client.session_lease()
         await trio.sleep(1.2)
         autojump_clock.jump(11)
-        assert term.is_over
+        assert lease.is_over
         await trio.sleep(1)
-        assert term.is_over
+        assert lease.is_over
     assert [record.getMessage()[:43] for record in caplog.records] == [
         "the event loop stood still for at least 10.",
         "session 0x1 was given up: no server confirm",
@@ -153,14 +153,14 @@ async def test_a_server_that_only_answers_reads_does_not_prolong_what_is_relied_
     server: Any, connect: Connect, autojump_clock: Any, multi: bytes | None
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
-        term = await client.term()
-        with term.relied_on():
+        lease = await client.session_lease()
+        with lease.relied_on():
             await trio.sleep(30)
-            assert term.time_left_s > 5.5
+            assert lease.time_left_s > 5.5
             ensemble.multi, start = multi, trio.current_time()
-            while not term.is_over:
+            while not lease.is_over:
                 with trio.move_on_after(0.1), suppress(ConnectionLossError, SessionLostError):
-                    await term.client.exists("/")
+                    await lease.client.exists("/")
                     await trio.sleep_forever()
             # The follower may have kept its last quarter of the timeout from the leader.
             assert trio.current_time() - start < 7.5
@@ -171,43 +171,49 @@ async def test_what_is_relied_on_outlasts_an_outage_of_half_the_timeout(
     server: Any, connect: Connect, autojump_clock: Any, held_s: float
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
-        term = await client.term()
-        with term.relied_on():
+        lease = await client.session_lease()
+        with lease.relied_on():
             await trio.sleep(held_s)
             server.unreachable = {client.server}
             await ensemble.connections[-1].stream.aclose()
             await trio.sleep(5)
             server.unreachable = set()
             await trio.sleep(20)
-            assert not term.is_over
+            assert not lease.is_over
 
 
 async def test_a_server_that_falls_silent_is_left_in_time_for_another(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async with serving(server) as ensemble, connect("one:1,two:1,three:1") as client:
-        term = await client.term()
-        with term.relied_on():
+        lease = await client.session_lease()
+        with lease.relied_on():
             await trio.sleep(20)
             ensemble.is_silent = True
             await trio.sleep(2)
             ensemble.is_silent = False  # but not the connection that has noticed
             await trio.sleep(20)
-            assert (term.is_over, client.connections) == (False, 2)
+            assert (lease.is_over, client.connections) == (False, 2)
 
 
-async def test_only_a_term_that_is_relied_on_or_confirmed_makes_writes(
+async def test_only_a_lease_that_is_relied_on_or_confirmed_makes_writes(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:
     async with serving(server) as ensemble, connect() as client:
-        term = await client.term()
-        await term.confirm()
+        lease = await client.session_lease()
+        await lease.confirm()
         await trio.sleep(30)
         assert set(ensemble.opcodes) == {Opcode.PING}
-        await term.confirm()
+        await lease.confirm()
         assert ensemble.opcodes.count(Opcode.MULTI) == 1
-        with term.relied_on():
-            assert term.time_left_s > 5.5
+        with lease.relied_on():
+            assert lease.time_left_s > 5.5
+
+
+async def test_term_is_an_alias_of_the_session_lease(server: Any, connect: Connect, autojump_clock: Any) -> None:
+    async with serving(server), connect() as client:
+        assert await client.term() is await client.session_lease()
+    assert Term is SessionLease
 
 
 async def test_a_server_without_create2_is_asked_once_and_other_requests_do_not_suffer(

@@ -14,7 +14,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
-from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_term, retry
+from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_session, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
 from zkstore.client.recipes.steps import Site, Ticket, Vigil, clean_up, seconds_of
 from zkstore.errors import (
@@ -29,7 +29,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__of[0-9]+__(?P<number>{NUMBER})")
 _ROUND: Final = re.compile(f"({NUMBER}) ({NUMBER})".encode())
@@ -113,7 +113,7 @@ class Barrier(Site):
                     await clean_up(self._client, vigil.end)
 
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
-            if await in_any_term(self._client, is_lifted, is_patient=True):
+            if await in_any_session(self._client, is_lifted, is_patient=True):
                 return
         raise self._timeout(f"the barrier {self.path} was not lifted", limit_s)
 
@@ -172,7 +172,7 @@ class DoubleBarrier(Site):
         self._is_in_use = True
         try:
             with anyio.move_on_after(self._limit_s):
-                self._member = _Arrival(self, await self._client.term())
+                self._member = _Arrival(self, await self._client.session_lease())
                 await self._member.enter()
                 return
             raise self._timeout(f"the {self.count} members of {self.path} did not all come", self._limit_s)
@@ -215,14 +215,14 @@ def _count_of(name: str) -> int:
 class _Arrival:
     """One member of one round. Once the round is formed, its znode holds the round's first and last sequence number."""
 
-    def __init__(self, barrier: DoubleBarrier, term: Term) -> None:
+    def __init__(self, barrier: DoubleBarrier, lease: SessionLease) -> None:
         self._path = barrier.path
         self._count = barrier.count
-        self._ops = term.client
-        self._vigil = Vigil(term.client)
+        self._ops = lease.client
+        self._vigil = Vigil(lease.client)
         prefix = f"{uuid.uuid4().hex}__of{barrier.count}__"
         self._znode = ProtectedZnode(
-            term.client, term.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup
+            lease.client, lease.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup
         )
         self._round = b""
 

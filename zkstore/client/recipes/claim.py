@@ -28,7 +28,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.watches import EventType
 
 if TYPE_CHECKING:
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _WATCH_OWN_AFTER_S: Final = 0.02
 """A contender watches its own znode only after this delay. Until then, a listing or delete reveals a deletion."""
@@ -64,19 +64,27 @@ class Claim:
     """
 
     def __init__(
-        self, term: Term, path: str, prefix: str, data: bytes, acl: tuple[Acl, ...], *, waits: bool, cleanup: bool
+        self,
+        lease: SessionLease,
+        path: str,
+        prefix: str,
+        data: bytes,
+        acl: tuple[Acl, ...],
+        *,
+        waits: bool,
+        cleanup: bool,
     ) -> None:
         self.decided = anyio.Event()
         self.finished = anyio.Event()
         self.held: Held | None = None
         self.error: Exception | None = None
         self.is_busy = False
-        self._term = term
-        self._ops = term.client
+        self._lease = lease
+        self._ops = lease.client
         self._path = path
         self._data = data
         self._waits = waits
-        self._znode = ProtectedZnode(term.client, term.session_id, path, prefix, data, acl, cleanup=cleanup)
+        self._znode = ProtectedZnode(lease.client, lease.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
         self._lookouts: dict[str, Lookout] = {}  # by path; the watch on the lock's own path is a children watch
@@ -101,7 +109,7 @@ class Claim:
         self.finished.set()
 
     async def run(self) -> None:
-        undo = self._term.on_end(self._end_with_session)
+        undo = self._lease.on_end(self._end_with_session)
         try:
             with suppress(SessionLostError):
                 try:
@@ -132,11 +140,11 @@ class Claim:
         stat = await self._znode.create(lambda: self._is_wanted)
         if stat is None or not await self._wait_for_turn():
             return
-        await self._term.confirm()  # A server that is cut off from the leader would show the same contenders.
+        await self._lease.confirm()  # A server that is cut off from the leader would show the same contenders.
         if self._is_wanted:
             self._znode.leaves_mark = self._owes_mark
-            with self._term.relied_on():
-                self.held = Held(self._term, self._path, self._znode.path, stat.czxid)
+            with self._lease.relied_on():
+                self.held = Held(self._lease, self._path, self._znode.path, stat.czxid)
                 self.decided.set()
                 await self._guard(self.held)
 

@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 import anyio
 
-from zkstore.client.recipes.protected import RecipeClient, in_any_term, retry
+from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.steps import Site, Ticket
 from zkstore.client.transaction import Transaction
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
@@ -47,7 +47,7 @@ class Counter(Site):
             except NoNodeError:
                 return 0
 
-        return await in_any_term(self._client, read)
+        return await in_any_session(self._client, read)
 
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, exactly once, and return the new value.
@@ -74,7 +74,7 @@ class Counter(Site):
         async with _turns.setdefault((self._client, self.path), anyio.Lock()):
             with suppress(NoAuthError):
                 return await self._once(self.path, with_ticket)
-            return await in_any_term(self._client, without_ticket)
+            return await in_any_session(self._client, without_ticket)
 
     async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:
         pause_s = _PAUSE_S_MIN

@@ -18,7 +18,7 @@ from zkstore.model.stat import Stat
 from zkstore.wire.multi import Op
 
 if TYPE_CHECKING:
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ class Held:
             may arrive in any order.
     """
 
-    def __init__(self, term: Term, path: str, znode: str, fence: int) -> None:
+    def __init__(self, term: SessionLease, path: str, znode: str, fence: int) -> None:
         self.path = path
         self.znode = znode
         self.fence = fence

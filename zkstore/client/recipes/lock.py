@@ -19,7 +19,7 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.protected import RecipeClient, in_any_term, why_gone
+from zkstore.client.recipes.protected import RecipeClient, in_any_session, why_gone
 from zkstore.client.recipes.shapes import Kind
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -107,7 +107,7 @@ class Lock:
 
         This does not make you a contender.
         """
-        return await in_any_term(self._client, partial(read_contenders, path=self.path))
+        return await in_any_session(self._client, partial(read_contenders, path=self.path))
 
     async def __aenter__(self) -> Held:
         return await self._enter(self._blocks, self.held_by)
@@ -261,11 +261,11 @@ class Lock:
         is_in_line_again = False
         with anyio.move_on_after(math.inf if limit_ms is None else limit_ms / 1000):
             while True:
-                term = await self._client.term()
+                lease = await self._client.session_lease()
                 if is_in_line_again:
                     _log.info("lining up for %s again", self.path)
                 prefix = new_prefix(self._kind, self._leases, self._naming)
-                claim = Claim(term, self.path, prefix, self._data, self._acl, waits=waits, cleanup=self._cleanup)
+                claim = Claim(lease, self.path, prefix, self._data, self._acl, waits=waits, cleanup=self._cleanup)
                 self._client.in_background(claim.run)
                 try:
                     await claim.decided.wait()
@@ -279,8 +279,8 @@ class Lock:
                     raise claim.error
                 if claim.is_busy:
                     raise LockTimeoutError(f"{self.path} is taken") if tries_once else self._reentry()
-                if claim.held is None and not term._is_closed:
-                    _log.warning("lost the place in line for %s: %s", self.path, why_gone(term))
+                if claim.held is None and not lease._is_closed:
+                    _log.warning("lost the place in line for %s: %s", self.path, why_gone(lease))
                 is_in_line_again = True
         reason = "others were first" if self._client.state.is_connected else f"no server: {self._client.failure}"
         raise LockTimeoutError(f"did not get {self.path} within {limit_ms:.0f} ms ({reason})")

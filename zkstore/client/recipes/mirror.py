@@ -37,7 +37,7 @@ from zkstore.wire.records import PathRequest
 if TYPE_CHECKING:
     from zkstore.client.recipes.protected import RecipeClient
     from zkstore.client.session.session import Session
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 HOLD_BYTES = 4 << 20
 """Backpressure: while a reader has more than this unread, the mirror requests no new changes."""
@@ -88,7 +88,7 @@ class Mirror(Mapping[str, Znode]):
         self._syncs = self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
-        self._term: Term | None = None  # the session in which the copy was last updated
+        self._lease: SessionLease | None = None  # the session in which the copy was last updated
         self._trouble = ""  # the problem that was last logged, until the mirror has caught up
         self._failure: Exception | None = None
 
@@ -208,22 +208,22 @@ class Mirror(Mapping[str, Znode]):
         session, body, zxids = self._session, PathRequest(b"/").encode(), []
         while True:
             self._check_open()
-            term = await self._client.term(is_patient=False)
+            lease = await self._client.session_lease(is_patient=False)
             with suppress(*_PASSING, ThrottledOpError):
                 reply = await session.request(Opcode.SYNC, body, lambda _: zxids.append(session.last_zxid))
                 mirror_sources.check(reply, self.path)
-                if await self._reach(term, zxids[-1]):
+                if await self._reach(lease, zxids[-1]):
                     return
             await anyio.sleep(_PAUSE_S)
 
-    async def _reach(self, term: Term, zxid: int) -> bool:
+    async def _reach(self, lease: SessionLease, zxid: int) -> bool:
         """Wait for a zxid seen in this session. Returns False if it ends first, since the next may see other data."""
-        undo = term.on_end(self._moved.ring)
+        undo = lease.on_end(self._moved.ring)
         self._syncs += 1
         try:
-            self._link.want(term, zxid)
-            while not term.is_over:
-                if self._term is term and self.zxid >= zxid:
+            self._link.want(lease, zxid)
+            while not lease.is_over:
+                if self._lease is lease and self.zxid >= zxid:
                     return True
                 self._check_open()
                 await self._moved.wait()
@@ -249,7 +249,7 @@ class Mirror(Mapping[str, Znode]):
         if self._is_used:
             raise RuntimeError("this mirror was used before; call client.mirror() again")
         self._is_used = True
-        await mirror_sources.while_worth_waiting(self._client, self._client.term)
+        await mirror_sources.while_worth_waiting(self._client, self._client.session_lease)
         self._client.in_background(self._run)
         try:
             if not await mirror_sources.while_worth_waiting(self._client, self._first_copy) and self.zxid < 0:
@@ -280,7 +280,7 @@ class Mirror(Mapping[str, Znode]):
         try:
             with anyio.CancelScope() as self._scope:
                 while not self._is_closed:
-                    await self._follow(await self._client.term())  # This raises once the client has ended.
+                    await self._follow(await self._client.session_lease())  # This raises once the client has ended.
         except Exception as error:  # noqa: BLE001
             self._failure = error  # Tasks that wait for the mirror raise it.
         finally:
@@ -291,13 +291,13 @@ class Mirror(Mapping[str, Znode]):
                 _log.warning("the %s of %s gets no more changes: %s", self._noun, self.path, self._failure)
             self._close()
 
-    async def _follow(self, term: Term) -> None:
+    async def _follow(self, lease: SessionLease) -> None:
         """Keep the copy up to date during one session, across its connections."""
         pause_s = _PAUSE_S
-        while not self._is_closed and not term.is_over:
+        while not self._is_closed and not lease.is_over:
             try:
                 with suppress(*_PASSING):
-                    await self._link.follow(self._client, term)
+                    await self._link.follow(self._client, lease)
                 pause_s = _PAUSE_S
             except RequestError as error:
                 if not self._is_entered and not isinstance(error, _OVERLOADED):
@@ -315,10 +315,10 @@ class Mirror(Mapping[str, Znode]):
 
     def _publish(self, changes: list[Change]) -> None:
         # This is the first copy. Readers exist already only if the mirror was entered without a server.
-        if self._term is None:
+        if self._lease is None:
             self._change_count += 1
             changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
-        self._term = self._link.term
+        self._lease = self._link.lease
         self._change_count += len(changes)
         if changes and self._readers:
             size = sum([len(change[2][0] or b"") for change in with_ends(changes)]) + _CHANGE_BYTES * len(changes)

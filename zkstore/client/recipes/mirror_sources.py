@@ -43,7 +43,7 @@ from zkstore.wire.responses import ChildrenResponse, DataResponse
 
 if TYPE_CHECKING:
     from zkstore.client.session.session import Session
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _LOOK_S: Final = 0.25
 _READS_AT_ONCE: Final = 250
@@ -99,7 +99,7 @@ class Link:
 
     Attributes:
         notifier: wakes the current source.
-        term: the session in which the copy is being updated. Zxids are surely comparable only within one session.
+        lease: the session in which the copy is being updated. Zxids are surely comparable only within one session.
     """
 
     def __init__(
@@ -117,8 +117,8 @@ class Link:
         self.is_held = is_held
         self.top = chroot.to_server(copy.top)
         self.bell = Bell()
-        self.term: Term | None = None
-        self._wanted: tuple[Term | None, int] = None, -1
+        self.lease: SessionLease | None = None
+        self._wanted: tuple[SessionLease | None, int] = None, -1
         self.is_current = False
         self.is_of_one_moment = True
         self._source: _Source | None = None
@@ -126,12 +126,12 @@ class Link:
     @property
     def wanted_zxid(self) -> int:
         """The zxid that a caller is waiting for the copy to reach, or -1."""
-        return self._wanted[1] if self._wanted[0] is self.term else -1
+        return self._wanted[1] if self._wanted[0] is self.lease else -1
 
-    def want(self, term: Term, zxid: int) -> None:
-        """Ask for the copy to advance to a zxid seen in the session of `term`, even if none of its znodes change."""
-        if not term.is_over:
-            self._wanted = term, (max(self._wanted[1], zxid) if self._wanted[0] is term else zxid)
+    def want(self, lease: SessionLease, zxid: int) -> None:
+        """Ask for the copy to advance to a zxid seen in the session of `lease`, even if none of its znodes change."""
+        if not lease.is_over:
+            self._wanted = lease, (max(self._wanted[1], zxid) if self._wanted[0] is lease else zxid)
         self.bell.ring()
 
     def close(self) -> None:
@@ -139,16 +139,16 @@ class Link:
         if self._source is not None:
             self._source.lose()
 
-    async def follow(self, host: RecipeClient, term: Term) -> None:
+    async def follow(self, host: RecipeClient, lease: SessionLease) -> None:
         """Keep the copy up to date until the connection is lost, or the source has to restart."""
         session, connections = self.session, []
         probe = PathWatchRequest(wire.PROBE, False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
         if reply.code not in (0, BadArgumentsError.code, *_ABSENT):
             check(reply, self.copy.top)
-        if session.connections != connections[0] or not session.state.is_connected or term.is_over:
+        if session.connections != connections[0] or not session.state.is_connected or lease.is_over:
             return
-        self.term = term
+        self.lease = lease
         source = self._source = (_Watching if reply.code else _Stream)(self, connections[0])
         session.followers[source.number] = source
         try:

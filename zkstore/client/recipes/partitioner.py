@@ -36,7 +36,7 @@ from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLos
 from zkstore.model.acl import OPEN_ACL, Acl
 
 if TYPE_CHECKING:
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 Work = Callable[[Any, Held], Awaitable[object]]
 
@@ -122,23 +122,23 @@ class Partitioner(Site):
             raise TypeError(f"give run() an async function that takes a partition and `held`, not {function!r}")
         was_member = False
         while True:
-            term = await self._client.term()
+            lease = await self._client.session_lease()
             if was_member:
                 _log.info("joining %s again", self.path)
             prefix = f"{uuid.uuid4().hex}__{self._digest}__"
             znode = ProtectedZnode(
-                term.client, term.session_id, self._members, prefix, self._data, self._acl, home=self.path
+                lease.client, lease.session_id, self._members, prefix, self._data, self._acl, home=self.path
             )
-            vigil = Vigil(term.client)
+            vigil = Vigil(lease.client)
             failure = None
             try:
                 async with anyio.create_task_group() as tasks:
                     running: dict[str | int, Body] = {}
                     try:
                         with suppress(SessionLostError):
-                            await self._follow(term, znode, vigil, running, partial(self._start, tasks, function))
-                        if not term._is_closed:
-                            _log.warning("lost the membership of %s and its partitions: %s", self.path, why_gone(term))
+                            await self._follow(lease, znode, vigil, running, partial(self._start, tasks, function))
+                        if not lease._is_closed:
+                            _log.warning("lost the membership of %s and its partitions: %s", self.path, why_gone(lease))
                         was_member = True
                     finally:
                         for body in running.values():
@@ -169,7 +169,7 @@ class Partitioner(Site):
 
     async def _follow(
         self,
-        term: Term,
+        lease: SessionLease,
         znode: ProtectedZnode,
         vigil: Vigil,
         running: dict[str | int, Body],
@@ -178,11 +178,11 @@ class Partitioner(Site):
         """Keep the plan up to date, and follow it. Returns if somebody deletes this member's znode."""
         await znode.create()
         # A lock would create it as a parent that anybody may add to.
-        await self._ensure(term.client, child_of(self.path, "locks"))
+        await self._ensure(lease.client, child_of(self.path, "locks"))
         while True:
             # Read the plan first, so that the member list is never older than the one that the plan was made for.
             while (plan := await vigil.get(self._plan)) is None:
-                await self._ensure(term.client, self._plan)
+                await self._ensure(lease.client, self._plan)
             names = await znode.without_twins(await vigil.children(self._members) or [])
             if znode.name not in names:
                 return
@@ -197,7 +197,7 @@ class Partitioner(Site):
             if due != owners:
                 data = json.dumps(due, separators=(",", ":")).encode()
                 with suppress(BadVersionError, NoNodeError):
-                    await retry(partial(term.client.set, self._plan, data, version=plan[1].version))
+                    await retry(partial(lease.client.set, self._plan, data, version=plan[1].version))
             else:
                 number = numbers[znode.name]
                 own = {each for each, owner in zip(self.partitions, due, strict=True) if owner == number}

@@ -32,7 +32,7 @@ from zkstore.model.watches import EventType
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
     from zkstore.client.session.state import SessionState
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 T = TypeVar("T")
 
@@ -57,7 +57,7 @@ class RecipeClient(Protocol):
     @property
     def _is_worth_waiting(self) -> bool: ...
 
-    async def term(self, *, is_patient: bool = True) -> Term: ...
+    async def session_lease(self, *, is_patient: bool = True) -> SessionLease: ...
 
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None: ...
 
@@ -73,21 +73,21 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
             await anyio.sleep(_PAUSE_S)
 
 
-async def in_any_term(
+async def in_any_session(
     client: RecipeClient, read: Callable[[Operations], Awaitable[T]], *, is_patient: bool = False
 ) -> T:
     """Run `read`, and repeat it in the next session if its session ends. Raises SessionLostError if none follows."""
     while True:
-        term = await client.term(is_patient=is_patient)
+        lease = await client.session_lease(is_patient=is_patient)
         with suppress(SessionLostError):
-            return await read(term.client)
+            return await read(lease.client)
 
 
-def why_gone(term: Term) -> str:
+def why_gone(lease: SessionLease) -> str:
     """Return a message that says why an ephemeral znode of this session is gone."""
-    if term._is_closed:
+    if lease._is_closed:
         return "the client was closed"
-    return "its session ended, or no server answered in time" if term.is_over else "its znode was deleted"
+    return "its session ended, or no server answered in time" if lease.is_over else "its znode was deleted"
 
 
 async def children_or_none(ops: Operations, path: str, watch: Lookout | None = None) -> list[str]:

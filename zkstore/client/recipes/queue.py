@@ -22,7 +22,7 @@ from zkstore.client import arguments
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_sign_of_loss
-from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_term, retry
+from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_session, retry
 from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
 from zkstore.client.recipes.queue_search import Consumer, QueueSite, Search, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
@@ -41,7 +41,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 
 if TYPE_CHECKING:
     from zkstore.client.operations import Operations
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000
@@ -94,7 +94,7 @@ class QueueItem(Held):
         tries: how often it has been taken, including this time.
     """
 
-    def __init__(self, term: Term, path: str, znode: str, fence: int, found: FreeItem) -> None:
+    def __init__(self, term: SessionLease, path: str, znode: str, fence: int, found: FreeItem) -> None:
         super().__init__(term, path, znode, fence)
         self.id = found.name
         self.data = found.data
@@ -217,10 +217,10 @@ class Queue(QueueSite):
     @asynccontextmanager
     async def _take(self, limit_s: float) -> AsyncIterator[QueueItem]:
         taking, item = await self._wait_for_item(limit_s)
-        undo = taking.term.on_end(item._lose_with_session)
+        undo = taking.lease.on_end(item._lose_with_session)
         try:
             self._client.in_background(partial(taking.guard, item))
-            with taking.term.relied_on(), item._body:
+            with taking.lease.relied_on(), item._body:
                 yield item
                 if not item._is_requeued:
                     await taking.finish(item)
@@ -246,7 +246,7 @@ class Queue(QueueSite):
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
             async with consumer.turn if limit_s else nullcontext():
                 while True:
-                    taking = _Taking(self, await self._client.term(), consumer)
+                    taking = _Taking(self, await self._client.session_lease(), consumer)
                     try:
                         item = await taking.search(waits=limit_s > 0)
                     except SessionLostError:
@@ -270,7 +270,7 @@ class Queue(QueueSite):
             await retry(ops.sync)
             return await self._count(ops)
 
-        return await in_any_term(self._client, read)
+        return await in_any_session(self._client, read)
 
     async def dead(self) -> list[DeadItem]:
         """Return the items that have used up their tries, oldest first, each with its last error.
@@ -301,7 +301,7 @@ class Queue(QueueSite):
             return (text or b"").decode(errors="replace") if stat.czxid == czxid else ""
 
         folders = self._folders
-        return await in_any_term(self._client, read)
+        return await in_any_session(self._client, read)
 
     async def put_back(self, dead: DeadItem) -> None:
         """Move a dead item to the end of the queue, with a new id and a fresh count of tries.
@@ -313,7 +313,7 @@ class Queue(QueueSite):
         """
         await self._once(self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id)))
         error = child_of(self._folders.errors, dead.id)
-        await clean_up(self._client, partial(in_any_term, self._client, partial(delete_if_there, path=error)))
+        await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_there, path=error)))
 
     async def discard(self, dead: DeadItem) -> None:
         """Delete a dead item, if it is still there.
@@ -321,7 +321,7 @@ class Queue(QueueSite):
         await queue.discard(dead)
         """
         for folder in (self._folders.dead, self._folders.errors):
-            await in_any_term(self._client, partial(delete_if_there, path=child_of(folder, _checked(dead).id)))
+            await in_any_session(self._client, partial(delete_if_there, path=child_of(folder, _checked(dead).id)))
 
 
 def _checked(dead: object) -> DeadItem:
@@ -346,13 +346,13 @@ def _text_of(failure: BaseException | None) -> str:
 class _Taking:
     """One `take` within one session: it searches for an item, and later finishes or returns it."""
 
-    def __init__(self, queue: Queue, term: Term, consumer: Consumer) -> None:
-        self.term = term
+    def __init__(self, queue: Queue, lease: SessionLease, consumer: Consumer) -> None:
+        self.lease = lease
         self.is_finished = False
         self._queue = queue
         self._folders = queue._folders
-        self._ops = term.client
-        self._search = Search(queue, term.client, consumer)
+        self._ops = lease.client
+        self._search = Search(queue, lease.client, consumer)
         self._item: QueueItem | None = None
         self._body_over = anyio.Event()
 
@@ -361,7 +361,7 @@ class _Taking:
             found = self._search.found
             assert found is not None
             self._item = QueueItem(
-                self.term, self._queue.path, child_of(self._folders.claims, found.claim), fence, found
+                self.lease, self._queue.path, child_of(self._folders.claims, found.claim), fence, found
             )
         return self._item
 

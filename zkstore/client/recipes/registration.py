@@ -46,7 +46,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 
 if TYPE_CHECKING:
-    from zkstore.client.term import Term
+    from zkstore.client.session_lease import SessionLease
 
 _DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
 _DATA_BYTES_SAFE: Final = 1024
@@ -57,7 +57,7 @@ _AFTER_REFUSAL_S: Final = 1.0
 
 _log = logging.getLogger("zkstore.client.registration")
 
-_creating: weakref.WeakValueDictionary[tuple[Term, str], anyio.Lock] = weakref.WeakValueDictionary()
+_creating: weakref.WeakValueDictionary[tuple[SessionLease, str], anyio.Lock] = weakref.WeakValueDictionary()
 """Allows each session only one create in flight per path, so that a search knows whose znode it has found."""
 
 
@@ -127,7 +127,7 @@ class Registration:
         self._written: bytes | None = None  # the data that was last seen in the znode
         self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
         self._attempt: _Attempt | None = None
-        self._term: Term | None = None  # the session in which the znode was last seen
+        self._lease: SessionLease | None = None  # the session in which the znode was last seen
         self._lookout: tuple[str, Lookout] | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
         self._rival = 0  # the other session that holds the name
@@ -154,7 +154,7 @@ class Registration:
     @property
     def is_registered(self) -> bool:
         """Whether the znode exists now, as far as the client knows."""
-        return self._is_wanted and self._term is not None and not self._term.is_over
+        return self._is_wanted and self._lease is not None and not self._lease.is_over
 
     async def update(self, data: bytes) -> None:
         """Change the data, and wait until the znode has it or newer data, across lost sessions if necessary.
@@ -199,7 +199,7 @@ class Registration:
 
     async def _enter(self) -> None:
         if self._timeout_ms is None:
-            await while_worth_waiting(self._client, self._client.term)
+            await while_worth_waiting(self._client, self._client.session_lease)
             self._start()
             if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:
                 self._miss("no server has answered yet")
@@ -207,7 +207,7 @@ class Registration:
         # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._timeout_ms or self._client.timeout_ms
         with anyio.move_on_after(limit_ms / 1000):
-            await self._client.term()
+            await self._client.session_lease()
             self._start()
             await self._until_decided()
         if self.is_registered:
@@ -262,17 +262,17 @@ class Registration:
     async def _run(self) -> None:
         try:
             while self._is_wanted:
-                term = await self._client.term()  # This raises once the client has ended.
-                undo = term.on_end(self._wake)
+                lease = await self._client.session_lease()  # This raises once the client has ended.
+                undo = lease.on_end(self._wake)
                 try:
                     with suppress(SessionLostError):
-                        await self._keep(term)
-                        await self._leave(term)
+                        await self._keep(lease)
+                        await self._leave(lease)
                 finally:
                     undo()
-                    if self._term is not None and term.is_over and not term._is_closed:
+                    if self._lease is not None and lease.is_over and not lease._is_closed:
                         self._miss("its session was lost")
-                    self._term = self._lookout = None
+                    self._lease = self._lookout = None
         except Exception as error:  # noqa: BLE001 - the user's task raises it
             self._failure = error
             if self._is_entered and not isinstance(error, SessionLostError):
@@ -283,14 +283,14 @@ class Registration:
             self._is_running = False
             self._moved.ring()
 
-    async def _keep(self, term: Term) -> None:
+    async def _keep(self, lease: SessionLease) -> None:
         if self._owner:
-            await retry(term.client.sync)  # A lagging server might not show the former session's znode.
+            await retry(lease.client.sync)  # A lagging server might not show the former session's znode.
         while self._is_wanted:
             self._is_due = False
             pause_s = math.inf
             try:
-                if not await retry(partial(self._mend, term)):
+                if not await retry(partial(self._mend, lease)):
                     self._is_due = True
                     continue
                 self._refusal = None
@@ -303,31 +303,31 @@ class Registration:
                 with anyio.move_on_after(pause_s):
                     await self._woken.wait()
 
-    async def _mend(self, term: Term) -> bool:
+    async def _mend(self, lease: SessionLease) -> bool:
         """Take one step towards the desired state. Returns True if there is nothing to do until something changes."""
-        await self._search(term)
-        found = await self._look(term) if self._owner or not self._is_sequential else None
+        await self._search(lease)
+        found = await self._look(lease) if self._owner or not self._is_sequential else None
         data, rival, self._rival = self._data, self._rival, 0
         if not self._is_wanted:
             return True
-        if self._term is not None and (found is None or not self._is_own(found[1])):
+        if self._lease is not None and (found is None or not self._is_own(found[1])):
             self._miss("its znode was deleted")
         if found is None or (self._is_sequential and not self._is_own(found[1])):
-            self._term, self._owner = None, 0
-            await self._create(term, data)
+            self._lease, self._owner = None, 0
+            await self._create(lease, data)
             return False
         held, stat = found
         if not self._is_own(stat):
-            self._term, self._owner, self._rival = None, 0, stat.ephemeral_owner
+            self._lease, self._owner, self._rival = None, 0, stat.ephemeral_owner
             if not self._rival:
                 raise self._taken()
             if self._rival != rival and self._timeout_ms != 0:
                 _log.warning("waiting for %s, which the session %#x holds", self._path, self._rival % 2**64)
             return True
         self._czxid = stat.czxid
-        if self._owner != term.session_id:
+        if self._owner != lease.session_id:
             return True
-        self._term = term
+        self._lease = lease
         if self._is_missed:
             self._is_missed = False
             _log.info("%s is registered now", self._path)
@@ -335,10 +335,10 @@ class Registration:
             self._written, self._writes = data, 0
             return True
         if self._is_replaced_on_update and self._is_sequential:
-            await self._create(term, data, replaces=True)
+            await self._create(lease, data, replaces=True)
         else:
             with suppress(NoNodeError, BadVersionError), self._writing(data):
-                await term.client.set(self._path, data, version=stat.version)
+                await lease.client.set(self._path, data, version=stat.version)
         return False
 
     @contextmanager
@@ -357,63 +357,63 @@ class Registration:
     def _is_own(self, stat: Stat) -> bool:
         return stat.ephemeral_owner == self._owner != 0 and self._czxid in (0, stat.czxid)
 
-    async def _look(self, term: Term) -> tuple[bytes | None, Stat] | None:
+    async def _look(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
         """Read the znode, and watch it."""
         if self._lookout is not None and self._lookout[0] != self._path:
-            await self._stop_watching(term)
+            await self._stop_watching(lease)
         lookout = Lookout(self._wake) if self._lookout is None or self._lookout[1].closed else None
         try:
-            found = await term.client.get(self._path, watch=lookout)
+            found = await lease.client.get(self._path, watch=lookout)
         except NoNodeError:
             return None
         if lookout is not None:
             self._lookout = self._path, lookout
         return found
 
-    async def _stop_watching(self, term: Term) -> None:
+    async def _stop_watching(self, lease: SessionLease) -> None:
         watched, self._lookout = self._lookout, None
         if watched is not None and not watched[1].closed:
             watched[1].closed = True
-            await term.client._drop_abandoned_watch(watched[0])
+            await lease.client._drop_abandoned_watch(watched[0])
 
-    async def _create(self, term: Term, data: bytes, *, replaces: bool = False) -> None:
-        ops, parent = term.client, parent_of(self._asked)
-        async with _creating.setdefault((term, self._asked), anyio.Lock()):
+    async def _create(self, lease: SessionLease, data: bytes, *, replaces: bool = False) -> None:
+        ops, parent = lease.client, parent_of(self._asked)
+        async with _creating.setdefault((lease, self._asked), anyio.Lock()):
             if (above := await ops.exists(parent)) is None:
                 if self._owns_parent:
                     await make_within(ops, parent, parent, self._acl, container=self._cleanup)
                 else:
                     await make_parents(ops, self._asked, self._acl, container=self._cleanup)
                 return
-            self._attempt = _Attempt(term.session_id, above.pzxid, data)
+            self._attempt = _Attempt(lease.session_id, above.pzxid, data)
             writes = ops.transaction().delete(self._path) if replaces else ops.transaction()
             writes.create(self._asked, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
             try:
                 with self._writing(data):
-                    self._path, self._owner, self._czxid = str((await writes.commit())[-1]), term.session_id, 0
+                    self._path, self._owner, self._czxid = str((await writes.commit())[-1]), lease.session_id, 0
             except (NoNodeError, NodeExistsError):
                 pass
             except (NoAuthError, InvalidAclError):
                 self._attempt = None
                 raise
             except ZkStoreError:
-                await retry(partial(self._search, term))
+                await retry(partial(self._search, lease))
                 raise
             self._attempt = None
 
-    async def _search(self, term: Term) -> None:
+    async def _search(self, lease: SessionLease) -> None:
         """Find out whether a create whose reply was lost has been applied, in this session or a former one."""
         if (attempt := self._attempt) is None:
             return
-        await term.client.sync()  # This server may lag behind the one that received the create.
+        await lease.client.sync()  # This server may lag behind the one that received the create.
         paths = [self._asked]
         if self._is_sequential:
             parent = parent_of(self._asked)
-            paths = [child_of(parent, name) for name in await children_or_none(term.client, parent)]
+            paths = [child_of(parent, name) for name in await children_or_none(lease.client, parent)]
             paths = list(oldest_first(paths, re.compile(f"{re.escape(self._asked)}(?P<number>{NUMBER})")))
         for path in reversed(paths):  # newest first
             with suppress(NoNodeError, NoAuthError):
-                data, stat = await term.client.get(path)
+                data, stat = await lease.client.get(path)
                 if stat.czxid <= attempt.after_zxid:
                     if stat.ephemeral_owner:  # A persistent one may have been numbered by hand.
                         break
@@ -422,18 +422,18 @@ class Registration:
                     break
         self._attempt = None
 
-    async def _leave(self, term: Term) -> None:
+    async def _leave(self, lease: SessionLease) -> None:
         async def delete() -> None:
-            await self._search(term)
-            if self._owner != term.session_id:
+            await self._search(lease)
+            if self._owner != lease.session_id:
                 return
             # After a lost reply, a lagging server could show our deleted znode while another process has the name.
-            await term.client.sync()
+            await lease.client.sync()
             with suppress(NoNodeError):
                 with suppress(NoAuthError):  # Its own ACL may forbid reading it.
-                    if not self._is_own((await term.client.get(self._path))[1]):
+                    if not self._is_own((await lease.client.get(self._path))[1]):
                         return
-                await term.client.delete(self._path)
+                await lease.client.delete(self._path)
 
         await retry(delete)
-        await self._stop_watching(term)
+        await self._stop_watching(lease)

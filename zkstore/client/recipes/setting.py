@@ -19,7 +19,7 @@ from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_text
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
-from zkstore.client.recipes.protected import RecipeClient, in_any_term, retry
+from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.errors import (
     BadVersionError,
     ConnectionLossError,
@@ -272,8 +272,8 @@ class LiveSetting(Generic[T]):
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
             try:
-                term = await self._client.term(is_patient=False)
-                zxid = await self._write(term.client, basis.znode, data)
+                lease = await self._client.session_lease(is_patient=False)
+                zxid = await self._write(lease.client, basis.znode, data)
             except (BadVersionError, NodeExistsError, NoNodeError):
                 if not is_in_doubt:
                     return False
@@ -281,7 +281,7 @@ class LiveSetting(Generic[T]):
                 is_in_doubt = True
                 await anyio.sleep(_PAUSE_S)
             else:
-                if not await self._mirror._reach(term, zxid):
+                if not await self._mirror._reach(lease, zxid):
                     with suppress(ConnectionLossError):  # The write has succeeded regardless.
                         await self._mirror.sync()
                 return True
@@ -299,11 +299,11 @@ class LiveSetting(Generic[T]):
         try:
             return (await ops.create_with_stat(self.path, data, acl=self._acl))[1].czxid
         except NoNodeError:
-            await in_any_term(self._client, lambda ops: retry(lambda: make_parents(ops, self.path, self._acl)))
+            await in_any_session(self._client, lambda ops: retry(lambda: make_parents(ops, self.path, self._acl)))
             raise
         except NodeExistsError:
             # The mirror also omits a znode that you may not read. In that case, this raises NoAuthError.
-            await in_any_term(self._client, lambda ops: retry(lambda: ops.get(self.path)))
+            await in_any_session(self._client, lambda ops: retry(lambda: ops.get(self.path)))
             raise
 
 
@@ -327,7 +327,7 @@ class _TopMirror(Mirror):
 
     def _publish(self, changes: list[Change]) -> None:
         own = [change for change in changes if change.path == self.path]
-        if self._term is None:
+        if self._lease is None:
             if (znode := self._znodes.get(self.path)) is not None:
                 self._take(znode)
         else:

@@ -69,7 +69,7 @@ class Site:
     async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
         """Call `write` with a commit marker below `parent`. Retry in the next session if it certainly wrote nothing."""
         while True:
-            ops = (await self._client.term(is_patient=False)).client
+            ops = (await self._client.session_lease(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
             ticket = Ticket(ops, path)
             try:

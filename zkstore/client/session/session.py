@@ -221,7 +221,7 @@ class Session:
         self._was_behind = False
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
         self._renews = renews  # None means that the deadline is not enforced.
-        self._has_terms = self._is_closing = False
+        self._has_leases = self._is_closing = False
         self._has_ping_thread = has_ping_thread
         self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
         self._asked_timeout_ms = timeout_ms
@@ -414,8 +414,8 @@ class Session:
         """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
         if self._ended is None:
             self.check_home()
-        if not self._has_terms:
-            self._has_terms = True
+        if not self._has_leases:
+            self._has_leases = True
             self._renews = self._renews is not False
             self.look_again()
         while True:
@@ -665,7 +665,7 @@ class Session:
                 leave_s = max(self._probed_s + probe_s, deadline.at_s - 2.5 * probe_s)
                 plans.append((leave_s, lambda: self._hang_up("it did not get a write through to the leader in time")))
         # With recipes, ping more often, so that a new lock starts with most of the timeout left.
-        ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_terms else heartbeat.ping_s
+        ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_leases else heartbeat.ping_s
         plans.append((self._sent_s + ping_s, self._send_ping))
         return plans
 

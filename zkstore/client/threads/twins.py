@@ -220,7 +220,7 @@ class OwnBlockTwin(Twin[A]):
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
             if not client._session.waits:
-                await client.term()
+                await client.session_lease()
             async with manager:
                 yield
 

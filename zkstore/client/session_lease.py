@@ -37,13 +37,13 @@ class _WithinLife:
         return await self._session.request_all(requests, life=self._life)
 
 
-class Term:
-    """A lease on one session, for building your own recipes. `Client.term` returns it.
+class SessionLease:
+    """A lease on one session, for building your own recipes. `Client.session_lease` returns it.
 
-        term = await client.term()
-        await term.client.create("/owner", ephemeral=True)
-        with term.relied_on(), anyio.CancelScope() as scope:
-            undo = term.on_end(scope.cancel)
+        lease = await client.session_lease()
+        await lease.client.create("/owner", ephemeral=True)
+        with lease.relied_on(), anyio.CancelScope() as scope:
+            undo = lease.on_end(scope.cancel)
             await work()
             undo()
 
@@ -114,3 +114,7 @@ class Term:
         finally:
             session.heed_deadline()  # Otherwise the laxer deadline would revive a lease that has expired.
             deadline.stop_relying()
+
+
+Term = SessionLease
+"""An alias, under which `SessionLease` was released."""
