@@ -56,12 +56,12 @@ def test_a_connect_string_that_makes_no_sense_is_refused_with_its_text(text: str
         ("a:1/,b:2/shop", "write it once, at the end"),
         ("http://a:1", "protocol is not http://"),
         ("zk://a:1/shop?timeout=5", "no options"),
-        ("zk://me:secret@a:1/shop", "give the log-in separately"),
+        ("zk://me:secret@a:1/shop", "pass the credentials separately"),
         ("a:2181,2182", "'2182' is not HOST:PORT"),
         ("['a:1', 'b:2']", "is not HOST:PORT"),
         ("${ZK_HOSTS}", "is not HOST:PORT"),
-        ("[a:1]", "only an IPv6 address stands in brackets"),
-        ("2001:db8::1:2181", "an IPv6 address stands in brackets"),
+        ("[a:1]", "brackets are only for an IPv6 address"),
+        ("2001:db8::1:2181", "put an IPv6 address in brackets"),
     ],
 )
 def test_a_refusal_names_its_cause(text: str, cause: str) -> None:

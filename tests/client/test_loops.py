@@ -164,7 +164,7 @@ def test_tls_at_a_plain_port_is_explained(live: Server, run: Run, tmp_path: Path
         async with anyio.create_task_group() as group:
             group.start_soon(client.__aenter__)
             with anyio.fail_after(DEADLINE_S):
-                while "no TLS is spoken at this port" not in client.failure:
+                while "this port does not use TLS" not in client.failure:
                     await anyio.sleep(0.002)
             group.cancel_scope.cancel()
         assert client.state is SessionState.CLOSED

@@ -363,7 +363,7 @@ def test_waiters_fail_when_the_clients_thread_dies(client: BlockingClient, serve
         wait_until(lambda: len(client.children("/lock")) == 2)
         other._loop.soon(sys.exit)
         assert [type(each.exception(DEADLINE_S)) for each in waiters] == [SessionLostError] * 2
-        with pytest.raises(SessionLostError, match="thread has died of SystemExit"):
+        with pytest.raises(SessionLostError, match="thread has died from SystemExit"):
             wait_until(lambda: other._loop._gone.is_set) and other.get("/")
 
 

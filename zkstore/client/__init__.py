@@ -98,7 +98,7 @@ if TYPE_CHECKING:
     from zkstore.client.watching import Watch
 else:
     # These names are imported on first use, because importing anyio takes longer than a whole request to a server.
-    _LATER = {
+    _LAZY_IMPORTS = {
         "Announcement": "recipes.groups",
         "Barrier": "recipes.barrier",
         "BlockingAnnouncement": "threads.objects",
@@ -165,14 +165,14 @@ else:
     }
 
     def __dir__():
-        return sorted({*globals(), *_LATER})
+        return sorted({*globals(), *_LAZY_IMPORTS})
 
     def __getattr__(name):
-        if name not in _LATER:
+        if name not in _LAZY_IMPORTS:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from importlib import import_module
 
-        return getattr(import_module(f"{__name__}.{_LATER[name]}"), name)
+        return getattr(import_module(f"{__name__}.{_LAZY_IMPORTS[name]}"), name)
 
 
 __all__ = [

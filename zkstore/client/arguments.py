@@ -37,7 +37,7 @@ def servers_of(given: object) -> str:
         return str(given)
     if isinstance(given, list | tuple) and all(isinstance(each, str | Address) for each in given):
         return ",".join(map(str, given))
-    raise TypeError(f"servers are a str, as 'one:2181,two:2181/chroot', or a list of str, not {given!r}")
+    raise TypeError(f"servers are a str, such as 'one:2181,two:2181/chroot', or a list of str, not {given!r}")
 
 
 def check_dial(given: object) -> None:
@@ -55,7 +55,7 @@ def check_path(given: object) -> None:
 def version_of(given: object, path: str) -> int:
     """Return a znode version. Raises TypeError unless it is an int, and BadArgumentsError if it exceeds 32 bits."""
     if not isinstance(given, int):
-        raise TypeError(f"version is a whole number, as stat.version, or -1 for any; not {given!r}")
+        raise TypeError(f"version is a whole number, such as stat.version, or -1 for any; not {given!r}")
     if not -_INT32_MAX - 1 <= given <= _INT32_MAX:  # Versions wrap around, so negative ones are valid.
         raise BadArgumentsError(path, reason=f"a version is at most {_INT32_MAX}; give stat.version, or -1 for any")
     return given
@@ -83,7 +83,7 @@ def member_of(kind: type[E], given: Any) -> E:
 def check_watch(given: object) -> None:
     """Raise TypeError if `given` cannot receive watch events, for example if it is a callback."""
     if given is not None and not (hasattr(given, "put") and hasattr(given, "fail")):
-        raise TypeError(f"a watch is a Watch(), from which events are taken, not {given!r}")
+        raise TypeError(f"watch must be a Watch(), not {given!r}")
 
 
 def check_identity(given: object) -> None:
@@ -92,8 +92,10 @@ def check_identity(given: object) -> None:
         case (str(), bytes() | None):
             return
         case (str() as scheme, other):
-            raise TypeError(f"the credential for {scheme} is bytes, as b'user:password', not {type(other).__name__}")
-    raise TypeError("an identity is a pair of scheme and credential, as ('digest', b'user:password')")
+            raise TypeError(
+                f"the credential for {scheme} is bytes, such as b'user:password', not {type(other).__name__}"
+            )
+    raise TypeError("an identity is a pair of scheme and credential, such as ('digest', b'user:password')")
 
 
 def check_timeout_ms(given: object) -> None:
@@ -143,7 +145,7 @@ def _acl_entry(given: object) -> Acl:
     match given:
         case (int(perms), str(scheme), str() | None as identity) if abs(perms) <= _INT32_MAX:
             return Acl(perms, scheme, identity or "")
-    raise TypeError(f"an entry of an acl is as Acl(31, 'world', 'anyone'), not {given!r}")
+    raise TypeError(f"an ACL entry looks like Acl(31, 'world', 'anyone'), not {given!r}")
 
 
 def check_connect_timeout_ms(given: object) -> None:

@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-_IDLE_LOOK_S = 0.05
-_IDLE_LOOKS_MAX = 200
+_IDLE_POLL_S = 0.05
+_IDLE_POLLS_MAX = 200
 
 _ADD_WATCH_KINDS = {
     AddWatchMode.PERSISTENT: PathWatch.PERSISTENT,
@@ -521,18 +521,18 @@ class Client(Operations):
         mode = arguments.member_of(AddWatchMode, mode)
         is_new, watch = watch is None, watch or Watch()
         server_path = self._chroot.to_server(path)
-        noted = self._watch_on_success(_ADD_WATCH_KINDS[mode], server_path, watch)
+        register_watch = self._watch_on_success(_ADD_WATCH_KINDS[mode], server_path, watch)
 
         def note(code: int) -> None:
-            if noted is not None:
-                noted(code)
+            if register_watch is not None:
+                register_watch(code)
             elif code == 0:
                 self.in_background(partial(self._remove_unwanted, server_path))
 
         try:
             await self._ask(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, nothing, note)
         except anyio.get_cancelled_exc_class():
-            noted = None
+            register_watch = None
             if is_new:  # The reply may have arrived just as the call was cancelled.
                 watch.close()
                 self.in_background(partial(self._remove_unwanted, server_path))
@@ -542,7 +542,7 @@ class Client(Operations):
     async def _remove_unwanted(self, server_path: bytes) -> None:
         """Remove the watch of a cancelled `add_watch` from the server, unless that would remove other watches too."""
         # Servers before 3.9 can only remove all watches of a path, and an outstanding request may be about to add one.
-        for _ in range(_IDLE_LOOKS_MAX):
+        for _ in range(_IDLE_POLLS_MAX):
             if self._watches.is_watched(server_path):
                 return
             if self._session.is_idle:
@@ -550,7 +550,7 @@ class Client(Operations):
                     body = RemoveWatchesRequest(server_path, WatchKind.ANY).encode()
                     await self._session.request(Opcode.REMOVE_WATCHES, body)
                 return
-            await anyio.sleep(_IDLE_LOOK_S)
+            await anyio.sleep(_IDLE_POLL_S)
 
     async def remove_watches(self, path: str, kind: WatchKind = WatchKind.ANY, *, local: bool = False) -> None:
         """Remove this client's watches of `path`; each Watch gets an event. Raises NoWatcherError if there are none.
@@ -560,13 +560,13 @@ class Client(Operations):
         With `local`, they are removed even if no server is connected.
         """
         kind, server_path = arguments.member_of(WatchKind, kind), self._chroot.to_server(path)
-        were_there = False
+        had_watches = False
 
         def forget(code: int) -> None:
             """Runs before the next reply is processed, because that reply may add another watch of the same path."""
-            nonlocal were_there
+            nonlocal had_watches
             if code == 0:
-                were_there = self._watches.remove(kind, server_path)
+                had_watches = self._watches.remove(kind, server_path)
 
         if local and not self.state.is_connected:
             forget(0)
@@ -578,7 +578,7 @@ class Client(Operations):
                 if not local:
                     raise
                 forget(0)
-        if local and not were_there:
+        if local and not had_watches:
             raise NoWatcherError(path)
 
 

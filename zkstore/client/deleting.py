@@ -15,7 +15,7 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest, PathWatchRequest
 from zkstore.wire.responses import ChildrenResponse
 
-_AT_ONCE_MAX: Final = 500
+_IN_FLIGHT_MAX: Final = 500
 """The most requests in flight at once. The session's other calls have to wait behind them."""
 _ROUNDS_MAX: Final = 50
 
@@ -48,10 +48,10 @@ class SubtreeDeletion:
         """Return all paths of the subtree, parents before their children."""
         paths, listed = [self._top], 0
         while listed < len(paths):
-            some = next(_in_parts(paths[listed : listed + _AT_ONCE_MAX]))
-            listed += len(some)
-            requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()) for path in some]
-            for path, reply in zip(some, await self._carrier.request_all(requests), strict=True):
+            batch = next(_in_parts(paths[listed : listed + _IN_FLIGHT_MAX]))
+            listed += len(batch)
+            requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()) for path in batch]
+            for path, reply in zip(batch, await self._carrier.request_all(requests), strict=True):
                 if reply.code == 0:
                     paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
                 elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
@@ -63,10 +63,10 @@ class SubtreeDeletion:
     async def _delete_all(self, paths: Iterable[bytes], version: int) -> bool:
         """Delete `paths`, and return whether the top znode is gone. It stays if another client has added a znode."""
         code = 0
-        for some in _in_parts(paths):
-            bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in some]
+        for batch in _in_parts(paths):
+            bodies = [DeleteRequest(path, version if path == self._top else -1).encode() for path in batch]
             replies = await self._carrier.request_all([PlannedRequest(Opcode.DELETE, body) for body in bodies])
-            for path, reply in zip(some, replies, strict=True):
+            for path, reply in zip(batch, replies, strict=True):
                 code = reply.code
                 if code == NotEmptyError.code and path in self._unreadable:
                     raise self._error(NoAuthError.code, path, Opcode.GET_CHILDREN)
@@ -79,4 +79,4 @@ class SubtreeDeletion:
 
 
 def _in_parts(paths: Iterable[bytes]) -> Iterator[list[bytes]]:
-    return in_parts(paths, len, _AT_ONCE_MAX)
+    return in_parts(paths, len, _IN_FLIGHT_MAX)

@@ -23,12 +23,12 @@ from zkstore.wire.history import HISTORY, NEWEST, HistoryRequest, Kind
 from zkstore.wire.jute import Reader
 from zkstore.wire.responses import DataResponse
 
-_NOT_SHOWN: Final = (
-    "this server shows no history. A zkstore server does when it is started with --history-enabled true"
+_HISTORY_DISABLED: Final = (
+    "this server shows no history. To enable it, start a zkstore server with --history-enabled true"
     " (zkstore.historyEnabled=true)"
 )
-_ODD: Final = "the server's answer about its history cannot be read; it may run another version of zkstore"
-_WITH_TEXT: Final = (BadArgumentsError.code, SystemFailureError.code)
+_UNREADABLE_REPLY: Final = "cannot parse the server's history reply; it may run another version of zkstore"
+_CODES_WITH_MESSAGE: Final = (BadArgumentsError.code, SystemFailureError.code)
 
 T = TypeVar("T")
 
@@ -109,7 +109,7 @@ class History:
 
     async def get_at(self, path: str, zxid: int) -> tuple[bytes | None, Stat]:
         """Return a znode's data and Stat as of `zxid`."""
-        return await self._ask(Kind.GET, _opened, zxid, path=path)
+        return await self._ask(Kind.GET, _decode_znode, zxid, path=path)
 
     async def children_at(self, path: str, zxid: int) -> tuple[list[str], Stat]:
         """Return the sorted names of a znode's children as of `zxid`, and its own Stat.
@@ -117,15 +117,15 @@ class History:
         The Stat, including its child count, is the one at `zxid`. The names are limited to children that still exist.
         """
 
-        def listed(answer: Any) -> tuple[list[bytes], Stat, bool]:
+        def decode_children(answer: Any) -> tuple[list[bytes], Stat, bool]:
             image, more, has_more = answer
-            return [bytes(name) for name in more], _opened(image)[1], bool(has_more and more)
+            return [bytes(name) for name in more], _decode_znode(image)[1], bool(has_more and more)
 
         names: list[bytes] = []
         has_more = True
         while has_more:
             after = names[-1] if names else None
-            more, stat, has_more = await self._ask(Kind.CHILDREN, listed, zxid, path=path, after=after)
+            more, stat, has_more = await self._ask(Kind.CHILDREN, decode_children, zxid, path=path, after=after)
             names += more
         return sorted(name.decode("utf-8", "replace") for name in names), stat
 
@@ -136,20 +136,20 @@ class History:
         zxid. Only the user super sees events of znodes that have since been deleted.
         """
 
-        def told(answer: Any) -> tuple[list[PastEvent], int, int]:
+        def decode_events(answer: Any) -> tuple[list[PastEvent], int, int]:
             """Return a batch of events, the zxid up to which it is complete, and the server's newest zxid."""
-            portion, looked_to, end = answer
+            batch, complete_to, end = answer
             events = [
                 PastEvent(EventType(kind), self._chroot.to_user(where), zxid, time_ms)
-                for zxid, time_ms, kind, where in portion
+                for zxid, time_ms, kind, where in batch
             ]
-            return events, int(looked_to), int(end)
+            return events, int(complete_to), int(end)
 
         is_done = False
         while not is_done:
-            events, looked_to, end = await self._ask(Kind.EVENTS, told, after_zxid, path=path)
-            is_done, after_zxid = looked_to >= end, looked_to
-            yield events, looked_to
+            events, complete_to, end = await self._ask(Kind.EVENTS, decode_events, after_zxid, path=path)
+            is_done, after_zxid = complete_to >= end, complete_to
+            yield events, complete_to
 
     async def slices(self, zxid: int = NEWEST) -> AsyncGenerator[Slice, None]:
         """Yield the whole tree as of `zxid`, by default the newest, in slices.
@@ -186,7 +186,7 @@ class History:
         server_path = b"/" if path is None else self._chroot.to_server(path)
         reply = await self._session.request(HISTORY, HistoryRequest(kind, zxid, server_path, after, text).encode())
         if reply.code == UnimplementedError.code:
-            raise HistoryError(_NOT_SHOWN)
+            raise HistoryError(_HISTORY_DISABLED)
         body: Reader = reply.body
         try:
             answer = msgpack.unpackb(body.fixed(body.remaining), use_list=False, strict_map_key=False)
@@ -194,14 +194,14 @@ class History:
                 return decode(answer)
         except (TypeError, ValueError, LookupError, AttributeError, StructError, ProtocolError) as error:
             if reply.code == 0:
-                raise HistoryError(_ODD) from error
+                raise HistoryError(_UNREADABLE_REPLY) from error
             answer = None  # An error from outside the server's history code has only a code, and no text.
-        if reply.code in _WITH_TEXT and isinstance(answer, str) and answer:
+        if reply.code in _CODES_WITH_MESSAGE and isinstance(answer, str) and answer:
             raise HistoryError(answer)
         raise error_for(reply.code, path)
 
 
-def _opened(image: bytes) -> tuple[bytes | None, Stat]:
+def _decode_znode(image: bytes) -> tuple[bytes | None, Stat]:
     response = DataResponse.decode(Reader(image))
     return response.data, response.stat
 

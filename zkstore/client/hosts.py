@@ -15,7 +15,7 @@ _SCHEMES: Final = ("zk", "zookeeper", "tcp")
 _SEPARATORS: Final = re.compile(r"[,;\s]+")
 _HOST: Final = re.compile(r"(?:\[(?P<ipv6>[\w:.%-]+)\]|(?P<host>[\w.-]+))(?::(?P<port>[0-9]{1,9}))?")
 _WITH_PORT: Final = re.compile(r"[^/]+:[0-9]+(/.*)?")
-_LOG_IN: Final = re.compile("[^/]*@")
+_USER_INFO: Final = re.compile("[^/]*@")
 
 
 class Address(NamedTuple):
@@ -52,8 +52,10 @@ def parse(text: str) -> ConnectString:
         bare = bare[1:-1].strip()
     schemes = [scheme.lower() for scheme in _SCHEME.findall(bare)]
     bare = _SCHEME.sub("", bare).rstrip(",; \t\r\n")
-    if _LOG_IN.match(bare):  # The message must not repeat the password.
-        raise ConfigError("a connect string takes no user:password@ before its servers; give the log-in separately")
+    if _USER_INFO.match(bare):  # The message must not repeat the password.
+        raise ConfigError(
+            "a connect string takes no user:password@ before its servers; pass the credentials separately"
+        )
     for scheme in schemes:
         if scheme not in _SCHEMES:
             raise ConfigError(f"{text!r}: ZooKeeper's protocol is not {scheme}://; give HOST:PORT of the client port")
@@ -64,7 +66,7 @@ def parse(text: str) -> ConnectString:
     if not addresses:
         raise ConfigError(f"{text!r} names no server; give HOST:PORT, for example 127.0.0.1:2181")
     if chroot and (flaw := paths.flaw(chroot.encode("utf-8", "surrogatepass"))):
-        raise ConfigError(f"{text!r}: no znode can have the path after the servers: {flaw}")
+        raise ConfigError(f"{text!r}: the chroot is not a valid path: {flaw}")
     return ConnectString(addresses, chroot)
 
 
@@ -89,11 +91,11 @@ def _split(bare: str, text: str) -> tuple[list[str], str]:
 def _address(part: str, text: str) -> Address:
     match = _HOST.fullmatch(part)
     if match is None or part.isdecimal():
-        hint = " (an IPv6 address stands in brackets: [::1]:2181)" if part.count(":") > 1 else ", as zk1:2181"
+        hint = " (put an IPv6 address in brackets: [::1]:2181)" if part.count(":") > 1 else ", as zk1:2181"
         raise ConfigError(f"{text!r}: {part!r} is not HOST:PORT{hint}")
     port = int(match["port"] or PORT)
     if not 0 < port < 65536:
         raise ConfigError(f"{text!r}: {port} is not a port; use 1 to 65535")
     if match["ipv6"] and match["ipv6"].count(":") == 1:
-        raise ConfigError(f"{text!r}: only an IPv6 address stands in brackets, and its port behind them")
+        raise ConfigError(f"{text!r}: brackets are only for an IPv6 address, and the port goes after them")
     return Address(match["ipv6"] or match["host"], port)

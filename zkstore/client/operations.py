@@ -128,11 +128,11 @@ class Operations:
         return self._chroot.to_user(response.path or b"")
 
     async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
-        outside = Operations(self._carrier, Chroot(""), self._watches)  # The chroot may be missing, too.
+        without_chroot = Operations(self._carrier, Chroot(""), self._watches)  # The chroot may be missing, too.
         for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete them again.
             with suppress(NoNodeError):
                 return await create()
-            await make_parents(outside, (op.request.path or b"").decode(), acl)
+            await make_parents(without_chroot, (op.request.path or b"").decode(), acl)
         return await create()
 
     async def create_with_stat(
@@ -183,13 +183,13 @@ class Operations:
     async def _make_path(self, path: str, acl_for: Callable[[str], tuple[Acl, ...]], container: bool) -> None:
         """Create `path` and its missing ancestors. `acl_for` is called with the server path of each one."""
         whole = self._chroot.to_server(path).decode()
-        outside = Operations(self._carrier, Chroot(""), self._watches)
-        missing = [] if whole == "/" or await outside.exists(whole) else [whole]
+        without_chroot = Operations(self._carrier, Chroot(""), self._watches)
+        missing = [] if whole == "/" or await without_chroot.exists(whole) else [whole]
         while missing:
             each = missing[-1]
             is_container = container and len(each) > len(self._chroot.prefix)
             try:
-                await outside.create(each, acl=acl_for(each), container=is_container)
+                await without_chroot.create(each, acl=acl_for(each), container=is_container)
             except NodeExistsError:
                 pass
             except NoNodeError:
@@ -201,7 +201,7 @@ class Operations:
                 container = False
                 continue
             except NoAuthError:
-                if not await outside.exists(each):  # A client with more permissions may have created it first.
+                if not await without_chroot.exists(each):  # A client with more permissions may have created it first.
                     raise
             missing.pop()
 
@@ -288,8 +288,8 @@ class Operations:
         for path in paths:
             server_path = self._chroot.to_server(path)
             body = PathWatchRequest(server_path, watch is not None).encode()
-            noted = self._watch_on_success(PathWatch.CHILD, server_path, watch)
-            requests.append(PlannedRequest(Opcode.GET_CHILDREN, body, noted))
+            register_watch = self._watch_on_success(PathWatch.CHILD, server_path, watch)
+            requests.append(PlannedRequest(Opcode.GET_CHILDREN, body, register_watch))
         listings: list[list[str] | RequestError] = []
         for path, reply in zip(paths, await self._carrier.request_all(requests), strict=True):
             error = error_for(reply.code, path, Opcode.GET_CHILDREN, self._chroot.prefix) if reply.code else None
@@ -326,8 +326,8 @@ class Operations:
         """
         path = "/zookeeper/config"
         body = PathWatchRequest(path.encode(), watch is not None).encode()
-        noted = self._watch_on_success(PathWatch.DATA, path.encode(), watch)
-        response = await self._ask(Opcode.GET_DATA, body, path, DataResponse.decode, noted)
+        register_watch = self._watch_on_success(PathWatch.DATA, path.encode(), watch)
+        response = await self._ask(Opcode.GET_DATA, body, path, DataResponse.decode, register_watch)
         return response.data, response.stat
 
     async def reconfigure(
@@ -425,10 +425,10 @@ class Operations:
         server_path = self._chroot.to_server(path)
         if watch is None:
             return self._ask(opcode, jute.buffer(server_path) + b"\0", path, decode)
-        noted = self._watch_on_success(kind, server_path, watch)
+        register_watch = self._watch_on_success(kind, server_path, watch)
         if opcode is Opcode.EXISTS:
-            noted = self._watch_existence(server_path, watch)
-        return self._ask(opcode, PathWatchRequest(server_path, True).encode(), path, decode, noted)
+            register_watch = self._watch_existence(server_path, watch)
+        return self._ask(opcode, PathWatchRequest(server_path, True).encode(), path, decode, register_watch)
 
     async def _ask(
         self,

@@ -21,10 +21,10 @@ from zkstore.wire.opcodes import Opcode
 _CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
 
 _REASONS: Final = {
-    BadVersionError.code: "it has another version by now; read it again",
+    BadVersionError.code: "its version has changed; read it again",
     NotEmptyError.code: "it has children; delete those first, as delete(path, recursive=True) does",
     NoChildrenForEphemeralsError.code: "its parent is ephemeral",
-    InvalidAclError.code: "the ACL is empty, has an unknown scheme or a malformed id, or says `auth` before a log-in",
+    InvalidAclError.code: "the ACL is empty, has an unknown scheme or a malformed id, or uses `auth` before a login",
 }
 
 

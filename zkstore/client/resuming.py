@@ -30,7 +30,7 @@ class Resumption:
     def __init__(self, client: Client, path: str, after_zxid: int, tell: Callable[[WatchEvent], None]) -> None:
         self._client = client
         self._path = path
-        self._tell = tell
+        self._deliver = tell
         self._complete_to = after_zxid  # All events up to this zxid were delivered.
         self._partial_zxid = 0  # a later txn whose events may be delivered only in part
         self._partial: list[tuple[int, str]] = []  # the events of that txn that were delivered
@@ -50,7 +50,7 @@ class Resumption:
             while True:
                 await self._catch_up()
                 if event is not None:
-                    self._tell_of_now(event)
+                    self._deliver_live(event)
                     event = None
                 with anyio.move_on_after(_LOOK_S):
                     event = await watch.receive()
@@ -61,28 +61,28 @@ class Resumption:
             connection = self._client.connections
             try:
                 await self._client.sync(self._path)
-                async with aclosing(self._client.history.events(self._path, self._complete_to)) as portions:
-                    async for events, complete_to in portions:
+                async with aclosing(self._client.history.events(self._path, self._complete_to)) as batches:
+                    async for events, complete_to in batches:
                         for event in events:
-                            self._tell_once(WatchEvent(event.type, event.path, event.zxid))
+                            self._deliver_replayed(WatchEvent(event.type, event.path, event.zxid))
                         self._complete_to = max(self._complete_to, complete_to)
             except ConnectionLossError:
                 continue
             self._connection = connection
 
-    def _tell_once(self, event: WatchEvent) -> None:
+    def _deliver_replayed(self, event: WatchEvent) -> None:
         """Deliver a replayed event, unless it was delivered live. The replay may omit some of the live events."""
         event_key = event.type, event.path
         if event.zxid == self._partial_zxid and event_key in self._partial:
             self._partial.remove(event_key)
         else:
-            self._tell(event)
+            self._deliver(event)
 
-    def _tell_of_now(self, event: WatchEvent) -> None:
+    def _deliver_live(self, event: WatchEvent) -> None:
         if event.zxid <= self._complete_to:
             return
         self._complete_to = event.zxid - 1
         if event.zxid != self._partial_zxid:
             self._partial_zxid, self._partial = event.zxid, []
         self._partial.append((event.type, event.path))
-        self._tell(event)
+        self._deliver(event)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from zkstore.client.session.session import Session
 
 
-class _WithinLife:
+class _PinnedSender:
     """A `RequestSender` that sends requests only in one session, never in a later one."""
 
     def __init__(self, session: Session, life: Lifetime) -> None:
@@ -56,7 +56,7 @@ class SessionLease:
         self._session = session
         self._life = life
         self.session_id = life.session_id
-        self.client = Operations(_WithinLife(session, life), chroot, session.watches, acl)
+        self.client = Operations(_PinnedSender(session, life), chroot, session.watches, acl)
 
     @property
     def time_left_s(self) -> float:

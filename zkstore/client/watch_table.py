@@ -95,9 +95,9 @@ class WatchTable:
             kind: defaultdict(set) for kind in PathWatch
         }
         # every receiver, including those whose one-shot watch has fired
-        self._told_of_end: WeakSet[EventReceiver] = WeakSet()
+        self._receivers: WeakSet[EventReceiver] = WeakSet()
         # The `set_watches` requests in flight. Until their replies, the server sends the events that were missed.
-        self._retold = 0
+        self._set_watches_in_flight = 0
         # Deletions seen in that time. The server reports each twice: for the data watch and for the children watch.
         self._gone: set[bytes] = set()
 
@@ -108,7 +108,7 @@ class WatchTable:
         if len(watches).bit_count() < 2:
             watches -= {each for each in watches if each.closed}
         watches.add(watch)
-        self._told_of_end.add(watch)
+        self._receivers.add(watch)
         if self.fragile and kind not in (PathWatch.CHILD, PathWatch.PERSISTENT_RECURSIVE):
             for each in [each for each, watched in self.fragile.items() if watched == path]:
                 each.fail(ClientError("another watch of the same znode may have replaced this one"))
@@ -137,19 +137,19 @@ class WatchTable:
 
     def fire(self, event: WatcherEvent, zxid: int) -> None:
         """Deliver an event once to each matching receiver, and remove the one-shot watches that it fires."""
-        if event.path is None or event.type not in _FIRED or (self._retold and self._is_repeated(event)):
+        if event.path is None or event.type not in _FIRED or (self._set_watches_in_flight and self._is_repeated(event)):
             return
-        concerned: set[EventReceiver] = set()
+        receivers: set[EventReceiver] = set()
         for kind in _FIRED[event.type]:
-            concerned |= self._watches[kind].pop(event.path, set())
-        concerned |= self._watches[PathWatch.PERSISTENT].get(event.path, set())
+            receivers |= self._watches[kind].pop(event.path, set())
+        receivers |= self._watches[PathWatch.PERSISTENT].get(event.path, set())
         if event.type != EventType.NODE_CHILDREN_CHANGED:
             recursive = self._watches[PathWatch.PERSISTENT_RECURSIVE]
             if recursive:
                 for path in (event.path, *ancestors(event.path)):
-                    concerned |= recursive.get(path, set())
+                    receivers |= recursive.get(path, set())
         user_event = WatchEvent(EventType(event.type), self._to_user(event.path), zxid)
-        for watch in concerned:
+        for watch in receivers:
             watch.put(user_event)
 
     def _is_repeated(self, event: WatcherEvent) -> bool:
@@ -164,7 +164,7 @@ class WatchTable:
 
     def note_retold(self) -> None:
         """Record the reply to one of the requests from `set_watches`."""
-        self._retold -= 1
+        self._set_watches_in_flight -= 1
 
     def remove(self, what: WatchKind, path: bytes) -> bool:
         """Remove the watches of kind `what` on `path`, and notify each. Returns False if there were none."""
@@ -182,16 +182,16 @@ class WatchTable:
 
     def fail(self, error: ClientError) -> None:
         """End every watch, because the session is gone."""
-        for watch in list(self._told_of_end):
+        for watch in list(self._receivers):
             watch.fail(error)
         for table in self._watches.values():
             table.clear()
 
     def set_watches(self, relative_zxid: int) -> Iterator[tuple[Opcode, bytes]]:
         """Yield the requests (opcode, body), each of bounded size, that restore all watches on a new connection."""
-        self._retold, self._gone = 0, set()
+        self._set_watches_in_flight, self._gone = 0, set()
         for piece in self._pieces():
-            self._retold += 1
+            self._set_watches_in_flight += 1
             persistent = (piece[PathWatch.PERSISTENT], piece[PathWatch.PERSISTENT_RECURSIVE])
             standard = (tuple(piece[PathWatch.DATA]), tuple(piece[PathWatch.EXIST]), tuple(piece[PathWatch.CHILD]))
             if any(persistent):

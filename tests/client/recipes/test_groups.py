@@ -291,7 +291,7 @@ def test_threads_discover_all_formats_and_skip_a_broken_entry(port: int, caplog:
         with client.group("/api") as group, group.join(b"x", name="me") as member:
             group.wait_for(3)
             assert (member.is_registered, group["me"]) == (True, b"x")
-    assert caplog.messages == ["skipping /api/broken, which is no instance of a service: its data is not JSON"]
+    assert caplog.messages == ["skipping /api/broken, which is not a service instance: its data is not JSON"]
 
 
 @pytest.mark.parametrize(
@@ -300,7 +300,7 @@ def test_threads_discover_all_formats_and_skip_a_broken_entry(port: int, caplog:
         ({"port": "80"}, "a port from 1 to 65535, not '80'"),
         ({"host": ""}, "a host name or an IP address"),
         ({"endpoints": {"admin": 0}}, "the endpoint 'admin' needs a port"),
-        ({"metadata": {"set": {1}}}, "fit for JSON"),
+        ({"metadata": {"set": {1}}}, "serializable as JSON"),
         ({"metadata": {"long": "x" * 2**20}}, "give at most"),
         ({"format": "consul"}, "give one of serverset, curator, nerve"),
         ({"format": "curator", "endpoints": {"admin": 81}}, "put others into metadata"),

@@ -308,8 +308,8 @@ async def test_each_loss_and_each_recovery_is_logged_once(stage: Stage) -> None:
     reason = "its session ended, or no server answered in time"
     assert log == [
         f"WARNING lost the lock /lock (fence {fence}): {reason}",
-        f"WARNING lost the place in line for /lock: {reason}",
-        "INFO lining up for /lock again",
+        f"WARNING lost the place in the queue for /lock: {reason}",
+        "INFO waiting for /lock again",
         f"INFO got the lock /lock again (fence {again})",
     ]
 

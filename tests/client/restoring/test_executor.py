@@ -288,7 +288,7 @@ async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_p
 async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         [warning] = await executor.carry_out(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
-        assert warning.startswith("sequential names below /a do not go on at 11: that takes 11 creates and deletes")
+        assert warning.startswith("sequential names below /a do not continue at 11: that takes 11 creates and deletes")
         assert await live.client.create("/b/", sequential=True) == "/b/0000000010"
 
 
@@ -297,7 +297,7 @@ async def test_a_znode_that_no_request_can_carry_is_named_with_what_was_done(tmp
     async with live_page(tmp_path / "data", frame_bytes_max=LIMIT) as live, connect(f"127.0.0.1:{live.port}") as client:
         with pytest.raises(ZkStoreError, match=r"at the write of /a/b, which has about 30,0.* Raise jute") as failed:
             await executor.carry_out(client, new(a=znode(), a_b=znode(data=b"x" * 30_000)))
-        assert "(at least 1 of 2). Do the same again" in failed.value.__notes__[0]
+        assert "(at least 1 of 2). Run it again" in failed.value.__notes__[0]
 
 
 async def test_a_transaction_whose_answer_is_lost_is_not_made_twice(

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.trio
 @pytest.mark.parametrize("name", ["a..b", "a" * 70], ids=["an empty label", "a label too long"])
 @pytest.mark.parametrize("dial", [dial_tcp, dial_tls(ssl.create_default_context())], ids=["tcp", "tls"])
 async def test_a_name_that_cannot_be_one_is_a_server_that_is_not_reached(name: str, dial: object) -> None:
-    with pytest.raises(OSError, match="not a host's name"):
+    with pytest.raises(OSError, match="invalid host name"):
         await dial(Address(name, 2181))  # type: ignore[operator]
 
 
@@ -67,6 +67,6 @@ async def test_a_server_that_wants_a_certificate_is_said_to_want_one(tmp_path: P
     connection = ServerConnection(trio.SSLStream(stream, authority.client_context(), server_hostname="localhost"))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.to_thread.run_sync, serve)
-        with pytest.raises(ConnectionLossError, match="wants to be shown a certificate"):
+        with pytest.raises(ConnectionLossError, match="requires a client certificate"):
             await connection.receive()
     await connection.aclose()

@@ -99,7 +99,7 @@ def test_a_slow_server_is_asked_for_a_sign_of_life(session: Any) -> None:
 
 def test_a_silent_server_is_given_up_after_two_thirds_of_the_timeout(session: Any) -> None:
     asking, stream = session()
-    with pytest.raises(ConnectionLossError, match=r"connection to one:1: nothing was heard from it for 20\.0 s"):
+    with pytest.raises(ConnectionLossError, match=r"connection to one:1: the server was silent for 20\.0 s"):
         finish(asking.request(Opcode.SYNC))
     assert stream.now_s == 20
 
@@ -110,7 +110,7 @@ def test_a_silent_server_is_given_up_after_two_thirds_of_the_timeout(session: An
         (b"", "the server closed the connection"),
         (ConnectionResetError(104, "Connection reset by peer"), "the connection broke: .*Connection reset by peer"),
         (b"HTTP/1.1 400 Bad Request", ".* is it a ZooKeeper client port"),
-        (answer(2), "an answer to request 2, which is not the next one"),
+        (answer(2), "a reply to request 2, which is not the next one"),
     ],
 )
 def test_a_lost_connection_ends_the_session(session: Any, given: bytes | BaseException, why: str) -> None:

@@ -135,7 +135,7 @@ async def test_the_error_says_of_each_server_what_went_wrong(network: Network, a
     with pytest.raises(ConnectionLossError) as caught:
         await connect("zk:1,slow:1,typo:1").open()
     assert (
-        "(slow:1: the name service has not answered yet; typo:1: its name cannot be looked up: Name or service not "
+        "(slow:1: DNS has not answered yet; typo:1: its name cannot be looked up: Name or service not "
         "known; zk:1 (10.0.0.1): Connection refused; zk:1 (10.0.0.2): no answer)"
     ) in str(caught.value)
 

@@ -214,7 +214,7 @@ async def test_a_silent_server_is_left_after_two_thirds_of_the_timeout(
         nursery.start_soon(serve)
         async with connect(timeout_ms=9000) as client:
             start = trio.current_time()
-            with pytest.raises(ConnectionLossError, match=r"nothing was heard from it for 6\.0 s"):
+            with pytest.raises(ConnectionLossError, match=r"the server was silent for 6\.0 s"):
                 await client.get("/a")
             assert trio.current_time() - start == pytest.approx(6)
 
@@ -326,7 +326,7 @@ async def test_a_log_in_that_a_lost_connection_interrupts_does_not_go_on_with_th
         nursery.start_soon(serve)
         async with connect() as client:
             for _ in range(2):
-                with pytest.raises(ConnectionLossError, match="in the middle of a log-in"):
+                with pytest.raises(ConnectionLossError, match="in the middle of a login"):
                     await client.add_auth("sasl", b"bob:builder")
     assert begun == [b""] * 2
 

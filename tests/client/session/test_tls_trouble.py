@@ -60,13 +60,13 @@ def test_the_fault_of_the_servers_certificate_is_named(sides: Sides) -> None:
 
 def test_what_the_server_has_against_ours_is_named(sides: Sides) -> None:
     ours = sides.ours
-    assert "wants to be shown a certificate" in str(sides.told(ours.client_context()))
+    assert "requires a client certificate" in str(sides.told(ours.client_context()))
     stranger = ours.client_context(sides.other.client("mallory"))
-    assert "give one of an authority that it trusts" in str(sides.told(stranger))
+    assert "give one from an authority that it trusts" in str(sides.told(stranger))
     expired = ours.client_context(ours.server("expired", not_after=LONG_AGO))
     assert "our certificate has expired" in str(sides.told(expired))
 
 
 def test_what_is_not_about_tls_is_not_blamed_on_it() -> None:
     assert tls_trouble.of(ConnectionRefusedError()) is None
-    assert "no TLS is spoken at this port" in str(tls_trouble.of(ssl.SSLEOFError()))
+    assert "this port does not use TLS" in str(tls_trouble.of(ssl.SSLEOFError()))

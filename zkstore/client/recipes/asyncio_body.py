@@ -77,13 +77,13 @@ class AsyncioBody:
         if (task := self._task) is None or not _is_current(task) or self._has_cancelled_task:
             return
         self._errors += 1
-        for body in self._inwards(task):
+        for body in self._self_and_nested(task):
             body._is_unwinding = self._errors == 1
         if self._errors > 1:
             self._is_cancelled = True
             task.get_loop().call_soon(self._interrupt)
 
-    def _inwards(self, task: asyncio.Task[Any]) -> list[AsyncioBody]:
+    def _self_and_nested(self, task: asyncio.Task[Any]) -> list[AsyncioBody]:
         bodies = _open[task]
         return bodies[bodies.index(self) :]
 
@@ -97,7 +97,7 @@ class AsyncioBody:
             else:
                 waiter.add_done_callback(self._interrupt)
             return
-        bodies = self._inwards(task)
+        bodies = self._self_and_nested(task)
         if not any(body._is_unwinding for body in bodies):
             self._has_cancelled_task = task.cancel()
         for body in bodies:

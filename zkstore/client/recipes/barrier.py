@@ -63,9 +63,9 @@ class Barrier(Site):
         await client.barrier("/migration").set()
         """
 
-        async def write(ticket: Ticket) -> None:
+        async def write(marker: Ticket) -> None:
             with suppress(NodeExistsError):
-                await ticket.spend(lambda transaction: transaction.create(self.path, acl=self._acl))
+                await marker.spend(lambda transaction: transaction.create(self.path, acl=self._acl))
 
         await self._once(self._parent, write)
 
@@ -75,13 +75,13 @@ class Barrier(Site):
         await client.barrier("/migration").lift()
         """
 
-        async def write(ticket: Ticket) -> bool:
+        async def write(marker: Ticket) -> bool:
             try:
-                await ticket.spend(lambda transaction: transaction.delete(self.path))
+                await marker.spend(lambda transaction: transaction.delete(self.path))
             except NoNodeError as error:
                 if error.path != self.path:
                     raise
-            return ticket.is_spent
+            return marker.is_spent
 
         return await self._once(self._parent, write)
 
@@ -97,20 +97,20 @@ class Barrier(Site):
 
         async def is_lifted(ops: Operations) -> bool:
             nonlocal czxid
-            vigil = Vigil(ops)
+            watches = Vigil(ops)
             try:
                 await retry(ops.sync)
-                while found := await vigil.get(self.path):
+                while found := await watches.get(self.path):
                     czxid = czxid or found[1].czxid
                     if found[1].czxid != czxid:
                         break
                     if not limit_s:
                         return False
-                    await vigil.wait()
+                    await watches.wait()
                 return True
             finally:
-                if vigil.is_watching:
-                    await clean_up(self._client, vigil.end)
+                if watches.is_watching:
+                    await clean_up(self._client, watches.end)
 
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
             if await in_any_session(self._client, is_lifted, is_patient=True):
@@ -149,7 +149,7 @@ class DoubleBarrier(Site):
         self.count = count
         self._cleanup = cleanup
         self._is_in_use = False
-        self._member: _Arrival | None = None
+        self._member: _RoundMember | None = None
 
     async def __aenter__(self) -> None:
         await self.enter()
@@ -172,7 +172,7 @@ class DoubleBarrier(Site):
         self._is_in_use = True
         try:
             with anyio.move_on_after(self._limit_s):
-                self._member = _Arrival(self, await self._client.session_lease())
+                self._member = _RoundMember(self, await self._client.session_lease())
                 await self._member.enter()
                 return
             raise self._timeout(f"the {self.count} members of {self.path} did not all come", self._limit_s)
@@ -212,14 +212,14 @@ def _count_of(name: str) -> int:
     return int(name.split("__")[1].removeprefix("of"))
 
 
-class _Arrival:
+class _RoundMember:
     """One member of one round. Once the round is formed, its znode holds the round's first and last sequence number."""
 
     def __init__(self, barrier: DoubleBarrier, lease: SessionLease) -> None:
         self._path = barrier.path
         self._count = barrier.count
         self._ops = lease.client
-        self._vigil = Vigil(lease.client)
+        self._watches = Vigil(lease.client)
         prefix = f"{uuid.uuid4().hex}__of{barrier.count}__"
         self._znode = ProtectedZnode(
             lease.client, lease.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup
@@ -231,10 +231,10 @@ class _Arrival:
         _log.warning("%s", error)
         return error
 
-    async def _look(self) -> tuple[dict[str, int], int]:
+    async def _read_members(self) -> tuple[dict[str, int], int]:
         """Return all members with their sequence numbers, oldest first, and this member's state, read after them."""
-        names = await self._znode.without_twins(await self._vigil.children(self._path) or [])
-        found = await self._vigil.get(self._znode.path)
+        names = await self._znode.without_twins(await self._watches.children(self._path) or [])
+        found = await self._watches.get(self._znode.path)
         if found is None:
             raise self._broken(f"{self._znode.path} was deleted")
         self._round = found[0] or b""
@@ -244,7 +244,7 @@ class _Arrival:
         stat = await retry(partial(self._ops.exists, child_of(self._path, name)))
         return None if stat is None else stat.version == _WAITING
 
-    async def _move(self, names: list[str], state: int, data: bytes) -> None:
+    async def _advance(self, names: list[str], state: int, data: bytes) -> None:
         """Advance all `names` from `state`. Nothing happens if one is gone or in another state, as on a resend."""
         transaction = self._ops.transaction()
         for name in names:
@@ -255,9 +255,9 @@ class _Arrival:
     async def enter(self) -> None:
         try:
             await self._znode.create()
-            fellows: set[str] = set()
+            others: set[str] = set()
             while True:
-                numbers, state = await self._look()
+                numbers, state = await self._read_members()
                 if state != _WAITING:
                     return
                 if (theirs := _count_of(next(iter(numbers)))) != self._count:
@@ -265,15 +265,15 @@ class _Arrival:
                         f"{self._path} is in use with count={theirs}, and you gave {self._count}; all must agree"
                     )
                 line = [name for name in numbers if _count_of(name) == theirs]
-                if fellows.difference(line):
+                if others.difference(line):
                     _log.warning("a member has gone from %s before its round was full; waiting for another", self._path)
                 at = line.index(self._znode.name)
-                fellows = set(line[at:])
+                others = set(line[at:])
                 if at and await self._is_waiting(line[at - 1]):
-                    fellows.add(line[at - 1])
+                    others.add(line[at - 1])
                 if at == len(line) - 1:
                     await self._form_rounds(line, numbers)
-                await self._vigil.wait()
+                await self._watches.wait()
         except SessionLostError as error:
             raise self._broken("your session ended") from error
 
@@ -287,18 +287,18 @@ class _Arrival:
                 return  # A member is gone, so the children watch has fired.
             start -= 1
         names = line[start : start + self._count]
-        await self._move(names, _WAITING, b"%010d %010d" % (numbers[names[0]], numbers[names[-1]]))
-        self._vigil.wake()  # Enough members may be left for another round.
+        await self._advance(names, _WAITING, b"%010d %010d" % (numbers[names[0]], numbers[names[-1]]))
+        self._watches.wake()  # Enough members may be left for another round.
 
     async def leave(self) -> None:
         try:
             if (ends := _ROUND.fullmatch(self._round)) is None:
                 raise self._broken(f"the data of {self._znode.path} was changed")
             first, last = map(int, ends.groups())
-            await self._move([self._znode.name], _ENTERED, self._round)
+            await self._advance([self._znode.name], _ENTERED, self._round)
             has_tried = False
             while True:
-                numbers, state = await self._look()
+                numbers, state = await self._read_members()
                 if state >= _RELEASED:
                     return
                 names = [
@@ -309,12 +309,12 @@ class _Arrival:
                 if len(names) < self._count:
                     raise self._broken(f"{self._count - len(names)} of its {self._count} members died or gave up")
                 if not has_tried:  # This succeeds only for the last member to finish.
-                    await self._move(names, _DONE, self._round)
+                    await self._advance(names, _DONE, self._round)
                     has_tried = True
-                await self._vigil.wait()
+                await self._watches.wait()
         except SessionLostError as error:
             raise self._broken("your session ended") from error
 
     async def remove(self) -> None:
         await self._znode.delete()
-        await self._vigil.end()
+        await self._watches.end()

@@ -42,12 +42,12 @@ _log = logging.getLogger(__name__)
 class _TurnProof(NamedTuple):
     """The watch and the event, if any, that prove a waiter's turn without another listing."""
 
-    lookout: Lookout | None = None
+    watch: Lookout | None = None
     event: EventType | None = None
 
     @property
-    def has_come(self) -> bool:
-        return self.lookout is not None and self.lookout.heard == self.event
+    def has_fired(self) -> bool:
+        return self.watch is not None and self.watch.heard == self.event
 
 
 def _leaves_mark(place: Place, position: int) -> bool:
@@ -87,7 +87,7 @@ class Claim:
         self._znode = ProtectedZnode(lease.client, lease.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
-        self._lookouts: dict[str, Lookout] = {}  # by path; the watch on the lock's own path is a children watch
+        self._one_shots: dict[str, Lookout] = {}  # by path; the watch on the lock's own path is a children watch
         self._czxids: dict[str, int] = {}
         self._proof: _TurnProof | None = None
         self._mark: str | None = None
@@ -154,16 +154,16 @@ class Claim:
         """Wait for this claim's turn. Returns False if it is withdrawn or its znode is gone."""
         while self._is_wanted:
             self._woken = anyio.Event()
-            if (is_turn := await self._read_line()) is not None:
+            if (is_turn := await self._check_turn()) is not None:
                 return is_turn and self._is_wanted
-            if self._proof is not None and not self._proof.has_come:
+            if self._proof is not None and not self._proof.has_fired:
                 await self._sleep()
-            if self._proof is not None and self._proof.has_come and self._is_wanted:
+            if self._proof is not None and self._proof.has_fired and self._is_wanted:
                 # There was no listing, so check that our znode still exists.
                 return await self._watch(self._znode.path)
         return False
 
-    async def _read_line(self) -> bool | None:
+    async def _check_turn(self) -> bool | None:
         """Return True if it is this claim's turn, False if it never will be, and None to wait or list again."""
         names, self._znode.siblings = self._znode.siblings, None
         if names is None:
@@ -173,18 +173,18 @@ class Claim:
         if position is None:
             return False
         own, ahead = line[position], line[:position]
-        self._check_agreement(own, line[0])
+        self._check_same_leases(own, line[0])
         self._owes_mark |= _leaves_mark(own, position)
         blocker = blocker_of(own, ahead)
         if blocker is None:
-            return own.kind != "lease" or own is line[-1] or await self._tell_the_next()
+            return own.kind != "lease" or own is line[-1] or await self._notify_successor()
         if not self._waits:
             self.is_busy = True
             return False
         self._proof = await self._watch_the_way(own, ahead, blocker)
         return None
 
-    def _check_agreement(self, own: Place, first: Place) -> None:
+    def _check_same_leases(self, own: Place, first: Place) -> None:
         """Raise ConfigError if `leases` differs from the first contender's. Until then, we block those behind us."""
         if own.leases != first.leases:
             theirs, ours = (
@@ -195,7 +195,7 @@ class Claim:
                 "all its users must agree, and can change it only while nobody uses it"
             )
 
-    async def _tell_the_next(self) -> bool:
+    async def _notify_successor(self) -> bool:
         """Touch our znode, so that the next semaphore waiter, which watches it, learns that it is now the first."""
         try:
             await retry(partial(self._ops.set, self._znode.path, self._data))
@@ -219,7 +219,7 @@ class Claim:
         if not await self._watch(target):
             return None
         return (
-            _TurnProof(self._lookouts[target], EventType.NODE_DELETED)
+            _TurnProof(self._one_shots[target], EventType.NODE_DELETED)
             if is_only
             else _TurnProof(mark, EventType.NODE_CREATED)
         )
@@ -228,15 +228,15 @@ class Claim:
         """Watch for the marker at `path` instead of the previous one, which may never be created."""
         former, self._mark = self._mark, path
         if former is not None and former != path and self._is_watched(former):
-            self._lookouts[former].closed = True
+            self._one_shots[former].closed = True
             await self._ops._drop_abandoned_watch(former)
         if path is None:
             return None
         if not self._is_watched(path):
-            lookout = Lookout(self._wake)
-            await retry(partial(self._ops.exists, path, watch=lookout))
-            self._lookouts[path] = lookout
-        return self._lookouts[path]
+            watch = Lookout(self._wake)
+            await retry(partial(self._ops.exists, path, watch=watch))
+            self._one_shots[path] = watch
+        return self._one_shots[path]
 
     async def _sleep(self) -> bool:
         """Wait until a watch fires or the claim is withdrawn. Returns False if our znode turns out to be gone."""
@@ -249,19 +249,19 @@ class Claim:
         return True
 
     def _is_watched(self, path: str) -> bool:
-        return path in self._lookouts and not self._lookouts[path].closed
+        return path in self._one_shots and not self._one_shots[path].closed
 
     async def _watch(self, path: str) -> bool:
         """Watch `path`, or return False if it is gone. `exists` would leak a watch on a name that is never reused."""
         if self._is_watched(path):
             return True
-        lookout = Lookout(self._wake)
+        watch = Lookout(self._wake)
         read = self._ops.children if path == self._path else self._ops.get
         try:
-            await retry(partial(read, path, watch=lookout))
+            await retry(partial(read, path, watch=watch))
         except NoNodeError:
             return False
-        self._lookouts = {each: other for each, other in self._lookouts.items() if not other.closed} | {path: lookout}
+        self._one_shots = {each: other for each, other in self._one_shots.items() if not other.closed} | {path: watch}
         return True
 
     # --- holding and leaving ----------------------------------------------------------------------
@@ -271,7 +271,7 @@ class Claim:
         while self._is_wanted:
             self._woken = anyio.Event()
             # After an event on our znode, only a new read shows whether it was deleted.
-            has_fired = held.znode in self._lookouts and not self._is_watched(held.znode)
+            has_fired = held.znode in self._one_shots and not self._is_watched(held.znode)
             if (has_fired and not await self._watch(held.znode)) or not await self._sleep():
                 held._lose_with_znode()
                 return
@@ -281,9 +281,9 @@ class Claim:
             if not await self._znode.delete() and self.held is not None:
                 self.held._lose_with_znode()
             # The delete has already fired the watches on our znode and on its parent.
-            for path, lookout in self._lookouts.items():
-                if not lookout.closed and path not in (self._path, self._znode.path):
-                    lookout.closed = True
+            for path, watch in self._one_shots.items():
+                if not watch.closed and path not in (self._path, self._znode.path):
+                    watch.closed = True
                     await self._ops._drop_abandoned_watch(path)
         except SessionLostError:
             raise

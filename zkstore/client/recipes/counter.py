@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _PAUSE_S_MIN: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1
 
-_turns: Final[WeakValueDictionary[tuple[RecipeClient, str], anyio.Lock]] = WeakValueDictionary()
+_add_locks: Final[WeakValueDictionary[tuple[RecipeClient, str], anyio.Lock]] = WeakValueDictionary()
 """Serialises the additions of one client's tasks, since all but one of their concurrent writes would fail."""
 
 
@@ -61,20 +61,20 @@ class Counter(Site):
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
-        async def with_ticket(ticket: Ticket) -> int:
+        async def with_marker(marker: Ticket) -> int:
             async def swap(data: bytes, version: int) -> None:
-                await ticket.spend(partial(Transaction.set, path=self.path, data=data, version=version))
+                await marker.spend(partial(Transaction.set, path=self.path, data=data, version=version))
 
-            return await self._add(ticket.ops, amount, swap)
+            return await self._add(marker.ops, amount, swap)
 
-        async def without_ticket(ops: Operations) -> int:
+        async def without_marker(ops: Operations) -> int:
             await self._ensure(ops, self.path)
-            return await self._add(ops, amount, partial(self._swap, ops))
+            return await self._add(ops, amount, partial(self._set_without_marker, ops))
 
-        async with _turns.setdefault((self._client, self.path), anyio.Lock()):
+        async with _add_locks.setdefault((self._client, self.path), anyio.Lock()):
             with suppress(NoAuthError):
-                return await self._once(self.path, with_ticket)
-            return await in_any_session(self._client, without_ticket)
+                return await self._once(self.path, with_marker)
+            return await in_any_session(self._client, without_marker)
 
     async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:
         pause_s = _PAUSE_S_MIN
@@ -88,7 +88,7 @@ class Counter(Site):
             else:
                 return value + amount
 
-    async def _swap(self, ops: Operations, data: bytes, version: int) -> None:
+    async def _set_without_marker(self, ops: Operations, data: bytes, version: int) -> None:
         """Write without a commit marker. The version lets only one try succeed, but does not show whose it was."""
         tries = 0
 
@@ -103,7 +103,7 @@ class Counter(Site):
             if tries == 1 and isinstance(error, BadVersionError):
                 raise
             raise ConnectionLossError(
-                f"an addition to {self.path} got no answer; it was done once or not at all. With the rights to create "
+                f"an addition to {self.path} got no reply; it was done once or not at all. With the rights to create "
                 "and delete below the counter, the client finds out which"
             ) from None
 

@@ -66,7 +66,7 @@ class Members(Mapping[str, T]):
     def __init__(self, mirror: Mirror) -> None:
         self.path = mirror.path
         self._mirror = mirror
-        self._shown: tuple[int, dict[str, T]] = -1, {}
+        self._cache: tuple[int, dict[str, T]] = -1, {}
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}>"
@@ -89,10 +89,10 @@ class Members(Mapping[str, T]):
     def _now(self) -> dict[str, T]:
         """Return the members. The dict is never mutated; a new one is built after the mirror has changed."""
         mirror = self._opened()
-        if self._shown[0] != mirror._change_count:
+        if self._cache[0] != mirror._change_count:
             members = (self._member(path, znode) for path, znode in sorted(mirror.items()))
-            self._shown = mirror._change_count, {name: value for name, value in members if value is not None}
-        return self._shown[1]
+            self._cache = mirror._change_count, {name: value for name, value in members if value is not None}
+        return self._cache[1]
 
     def __getitem__(self, name: str) -> T:
         path = child_of(self.path, name)
@@ -276,7 +276,7 @@ class LiveService(Members[Instance]):
                 self._versions[key] = read_instance(name, znode.data)
             except ValueError as error:
                 self._versions[key] = None
-                _log.warning("skipping %s, which is no instance of a service: %s", child_of(self.path, name), error)
+                _log.warning("skipping %s, which is not a service instance: %s", child_of(self.path, name), error)
         instance = self._versions[key]
         return instance if instance is not None and (instance.is_alive or not self._alive_only) else None
 

@@ -121,9 +121,9 @@ class Held:
     # --- for the lock -----------------------------------------------------------------------------
 
     def _lose(self, reason: str) -> None:
-        is_news = not self._is_loss_known and not self._term._is_closed
+        should_warn = not self._is_loss_known and not self._term._is_closed
         self._give_up(reason)
-        if is_news:
+        if should_warn:
             _log.warning("%s", self._error())
 
     def _give_up(self, reason: str) -> None:
@@ -149,7 +149,7 @@ class Held:
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the lock {self.path} (fence {self.fence}): {self._loss}")
         if self._unanswered_commits:
-            error.add_note("a transaction got no answer: it may have been committed while the lock was still held")
+            error.add_note("a transaction got no reply: it may have been committed while the lock was still held")
         return error
 
     async def _commit_the_rest(self) -> None:
@@ -192,7 +192,7 @@ class GuardedTransaction(Transaction):
             guard, *results = await self._send((self._guard, *ops))
         except (SessionLostError, SessionExpiredError) as error:
             raise ConnectionLossError(
-                f"the session ended before a transaction under the lock {held.path} got its answer; "
+                f"the session ended before a transaction under the lock {held.path} got its reply; "
                 "it may or may not have been committed"
             ) from error
         held._unanswered_commits -= 1

@@ -36,7 +36,7 @@ _LEASES_MAX: Final = 10**100 - 1
 _RELEASE_S_MAX: Final = 1.0
 """How long a release waits for the server's reply. After that it continues in the background."""
 
-_SIGNS_OF_LOSS: Final = (LockLostError, SessionLostError, ConnectionLossError)
+_LOSS_ERRORS: Final = (LockLostError, SessionLostError, ConnectionLossError)
 
 _holdings: Final[dict[tuple[RecipeClient, str, Hashable], list[Lock]]] = {}
 """The locks that each owner holds at each path, to detect an owner that would wait for itself."""
@@ -115,7 +115,7 @@ class Lock:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self._take_out(self._blocks).__aexit__(kind, error, traceback)
+        await self._pop_turn(self._blocks).__aexit__(kind, error, traceback)
 
     @overload
     async def acquire(self, blocking: Literal[True] = True, *, timeout_ms: float | None = None) -> Held: ...
@@ -152,7 +152,7 @@ class Lock:
 
         It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`.
         """
-        await self._take_out(self._acquired).__aexit__(None, None, None)
+        await self._pop_turn(self._acquired).__aexit__(None, None, None)
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """As a decorator: hold the lock during each call of an async function."""
@@ -193,7 +193,7 @@ class Lock:
         turns.append((task, turn))
         return held
 
-    def _take_out(self, turns: _Turns) -> AbstractAsyncContextManager[Held]:
+    def _pop_turn(self, turns: _Turns) -> AbstractAsyncContextManager[Held]:
         """Remove and return the current task's latest acquisition. A notebook cell or fixture may end another's."""
         task = _current_task()
         own = [entry for entry in turns if entry[0] is task]
@@ -253,17 +253,17 @@ class Lock:
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
         tries_once = timeout_ms == 0
         if self._waits_for_itself(own) and (self in own or not tries_once):
-            raise self._reentry()
+            raise self._reentry_error()
         # An owner's second read lock must not wait: a writer in between may be waiting for the first one.
         waits = not tries_once and not (own and self._kind == "read")
         # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._client.timeout_ms if tries_once else timeout_ms
-        is_in_line_again = False
+        is_retry = False
         with anyio.move_on_after(math.inf if limit_ms is None else limit_ms / 1000):
             while True:
                 lease = await self._client.session_lease()
-                if is_in_line_again:
-                    _log.info("lining up for %s again", self.path)
+                if is_retry:
+                    _log.info("waiting for %s again", self.path)
                 prefix = new_prefix(self._kind, self._leases, self._naming)
                 claim = Claim(lease, self.path, prefix, self._data, self._acl, waits=waits, cleanup=self._cleanup)
                 self._client.in_background(claim.run)
@@ -278,10 +278,10 @@ class Lock:
                 if claim.error is not None:
                     raise claim.error
                 if claim.is_busy:
-                    raise LockTimeoutError(f"{self.path} is taken") if tries_once else self._reentry()
+                    raise LockTimeoutError(f"{self.path} is taken") if tries_once else self._reentry_error()
                 if claim.held is None and not lease._is_closed:
-                    _log.warning("lost the place in line for %s: %s", self.path, why_gone(lease))
-                is_in_line_again = True
+                    _log.warning("lost the place in the queue for %s: %s", self.path, why_gone(lease))
+                is_retry = True
         reason = "others were first" if self._client.state.is_connected else f"no server: {self._client.failure}"
         raise LockTimeoutError(f"did not get {self.path} within {limit_ms:.0f} ms ({reason})")
 
@@ -290,7 +290,7 @@ class Lock:
             return len(own) >= self._leases and all(each._leases == self._leases for each in own)
         return self in own or any("exclusive" in (self._kind, each._kind) for each in own)
 
-    def _reentry(self) -> RuntimeError:
+    def _reentry_error(self) -> RuntimeError:
         return RuntimeError(
             f"you hold {self.path} already, and would wait for yourself; "
             "locks are not reentrant, so pass `held` to the code that needs it"
@@ -395,8 +395,8 @@ def _current_task() -> Hashable:
 
 def is_sign_of_loss(error: Exception) -> bool:
     if isinstance(error, ExceptionGroup):
-        return error.split(_SIGNS_OF_LOSS)[1] is None
-    return isinstance(error, _SIGNS_OF_LOSS)
+        return error.split(_LOSS_ERRORS)[1] is None
+    return isinstance(error, _LOSS_ERRORS)
 
 
 def _data_of(name: object) -> bytes:

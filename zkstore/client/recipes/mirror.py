@@ -46,7 +46,7 @@ UNREAD_BYTES_MAX = 64 << 20
 _CHANGE_BYTES: Final = 400  # Python's memory overhead for one change, without its data
 _YIELD_EVERY: Final = 256
 _PAUSE_S: Final = 0.05
-_PASSING: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError)
+_TRANSIENT: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError)
 _OVERLOADED: Final = (SystemFailureError, ThrottledOpError)
 _PAUSE_S_MAX: Final = 5.0
 
@@ -82,14 +82,14 @@ class Mirror(Mapping[str, Znode]):
         self._session = session
         self._copy = Copy(path, chroot)
         self._znodes = self._copy.znodes
-        self._link = mirror_sources.Link(session, chroot, self._copy, self._publish, self._is_held)
+        self._link = mirror_sources.Link(session, chroot, self._copy, self._publish, self._is_held_back)
         self._readers: weakref.WeakSet[Changes] = weakref.WeakSet()
         self._moved = mirror_sources.Bell()
         self._syncs = self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
         self._lease: SessionLease | None = None  # the session in which the copy was last updated
-        self._trouble = ""  # the problem that was last logged, until the mirror has caught up
+        self._problem = ""  # the problem that was last logged, until the mirror has caught up
         self._failure: Exception | None = None
 
     def __repr__(self) -> str:
@@ -209,7 +209,7 @@ class Mirror(Mapping[str, Znode]):
         while True:
             self._check_open()
             lease = await self._client.session_lease(is_patient=False)
-            with suppress(*_PASSING, ThrottledOpError):
+            with suppress(*_TRANSIENT, ThrottledOpError):
                 reply = await session.request(Opcode.SYNC, body, lambda _: zxids.append(session.last_zxid))
                 mirror_sources.check(reply, self.path)
                 if await self._reach(lease, zxids[-1]):
@@ -296,22 +296,22 @@ class Mirror(Mapping[str, Znode]):
         pause_s = _PAUSE_S
         while not self._is_closed and not lease.is_over:
             try:
-                with suppress(*_PASSING):
+                with suppress(*_TRANSIENT):
                     await self._link.follow(self._client, lease)
                 pause_s = _PAUSE_S
             except RequestError as error:
                 if not self._is_entered and not isinstance(error, _OVERLOADED):
                     raise
-                pause_s = min(2 * pause_s, _PAUSE_S_MAX) if self._trouble else _PAUSE_S
+                pause_s = min(2 * pause_s, _PAUSE_S_MAX) if self._problem else _PAUSE_S
                 self._warn(f"the server refuses it ({error})")
             await anyio.sleep(pause_s)
         if self._is_in_use:
             self._warn("its session was lost")
 
-    def _warn(self, trouble: str) -> None:
-        if trouble != self._trouble:
-            self._trouble = trouble
-            _log.warning("the %s of %s is behind, and keeps trying: %s", self._noun, self.path, trouble)
+    def _warn(self, problem: str) -> None:
+        if problem != self._problem:
+            self._problem = problem
+            _log.warning("the %s of %s is behind, and keeps trying: %s", self._noun, self.path, problem)
 
     def _publish(self, changes: list[Change]) -> None:
         # This is the first copy. Readers exist already only if the mirror was entered without a server.
@@ -324,12 +324,12 @@ class Mirror(Mapping[str, Znode]):
             size = sum([len(change[2][0] or b"") for change in with_ends(changes)]) + _CHANGE_BYTES * len(changes)
             for reader in self._readers:
                 reader._add(changes, size)
-        if self._trouble and self._link.is_current:
-            self._trouble = ""
+        if self._problem and self._link.is_current:
+            self._problem = ""
             _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
         self._moved.ring()
 
-    def _is_held(self) -> bool:
+    def _is_held_back(self) -> bool:
         return not self._syncs and any(reader._unread_bytes > HOLD_BYTES for reader in self._readers)
 
 

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from zkstore.client.session_lease import SessionLease
 
 _LOOK_S: Final = 0.25
-_READS_AT_ONCE: Final = 250
+_READS_IN_FLIGHT_MAX: Final = 250
 _PASSES_MAX: Final = 4
 _DUE_MANY: Final = 100
 _ABSENT: Final = (NoNodeError.code, NoAuthError.code)
@@ -213,7 +213,7 @@ class _Source:
                 )
                 copy.zxid, copy.ticket, copy.is_exact = 0, b"", False
 
-    async def _rest(self, *, is_held: bool) -> None:
+    async def _wait_for_work(self, *, is_held: bool) -> None:
         """Wait for work. A dropped reader gives no notice, so a mirror that is held back polls."""
         with anyio.move_on_after(_LOOK_S if is_held else None):
             await self._link.bell.wait()
@@ -231,24 +231,24 @@ class _Stream(_Source):
     async def run(self) -> None:
         link, copy, marked_zxid = self._link, self._copy, -1
         while link.is_held():  # Otherwise each new connection would add another window of unread changes.
-            await self._rest(is_held=True)
+            await self._wait_for_work(is_held=True)
             if self.closed:
                 return
         self.needs_undoing = True
-        await self._say(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, link.top, copy.ticket))
+        await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, link.top, copy.ticket))
         while not self.closed:
             is_due = self._taken_bytes >= wire.WINDOW_BYTES // 2
             if is_due and not link.is_held():
                 taken_bytes, self._taken_bytes = self._taken_bytes, 0
-                await self._say(MirrorRequest(Verb.MORE, self.number, taken_bytes=taken_bytes))
+                await self._send_verb(MirrorRequest(Verb.MORE, self.number, taken_bytes=taken_bytes))
             elif link.wanted_zxid > max(copy.zxid, marked_zxid):
                 marked_zxid = link.wanted_zxid
                 if self._session.last_zxid < marked_zxid:  # `sync` went to another server, and this one may lag.
                     await self._sync()
-                await self._say(MirrorRequest(Verb.MARK, self.number))
+                await self._send_verb(MirrorRequest(Verb.MARK, self.number))
             else:
                 link.is_current &= self._taken_bytes < wire.WINDOW_BYTES
-                await self._rest(is_held=is_due)
+                await self._wait_for_work(is_held=is_due)
         if isinstance(self._end, Exception):
             raise self._end
         if self._end is Status.CLOSED:
@@ -259,11 +259,11 @@ class _Stream(_Source):
             await self._sync()
             await anyio.sleep(_LOOK_S)
 
-    async def _say(self, request: MirrorRequest) -> None:
+    async def _send_verb(self, request: MirrorRequest) -> None:
         check(await self._ask(MIRROR, request.encode()), self._copy.top)
 
     async def _undo(self) -> None:
-        await self._say(MirrorRequest(Verb.CLOSE, self.number))
+        await self._send_verb(MirrorRequest(Verb.CLOSE, self.number))
 
     def take(self, zxid: int, frame: bytes) -> None:
         if self.closed:
@@ -316,7 +316,7 @@ class _Watching(_Source):
         self._children: dict[str, set[str]] = {path: set() for path in link.copy.znodes}
         for path in link.copy.znodes.keys() - {link.copy.top}:
             self._children[parent_of(path)].add(path)
-        self._quiet_zxid: int | None = None
+        self._consistent_zxid: int | None = None
 
     async def run(self) -> None:
         link, copy = self._link, self._copy
@@ -331,18 +331,18 @@ class _Watching(_Source):
                 self._due |= dict.fromkeys(self._refused, True)
                 self._due.setdefault(copy.top, False)
             if not self._due or link.is_held():
-                await self._rest(is_held=bool(self._due))
+                await self._wait_for_work(is_held=bool(self._due))
                 continue
             start_zxid, passes = self._session.last_zxid, passes + 1
             await self._read_due()
             # If much of what was read has changed again, more passes would only delay the update, not make it
             # consistent.
-            is_hopeless = passes >= _PASSES_MAX or len(self._due) > max(_DUE_MANY, len(self._found) // 2)
-            if not self.closed and (self._quiet_zxid is not None or is_hopeless):
-                zxid = max(copy.zxid, start_zxid if self._quiet_zxid is None else self._quiet_zxid)
+            should_stop = passes >= _PASSES_MAX or len(self._due) > max(_DUE_MANY, len(self._found) // 2)
+            if not self.closed and (self._consistent_zxid is not None or should_stop):
+                zxid = max(copy.zxid, start_zxid if self._consistent_zxid is None else self._consistent_zxid)
                 changes = copy.compare(self._found, zxid, is_exact=False)
                 copy.zxid, copy.ticket, copy.is_exact, self._found, passes = zxid, b"", False, {}, 0
-                link.is_of_one_moment, link.is_current = self._quiet_zxid is not None, not self._due
+                link.is_of_one_moment, link.is_current = self._consistent_zxid is not None, not self._due
                 link.publish(changes)
 
     # --- watches ----------------------------------------------------------------------------------
@@ -402,14 +402,14 @@ class _Watching(_Source):
         work, self._due = self._due, {}
         while work and not self.closed:
             wanted, work = sorted(work.items()), {}
-            for at in range(0, len(wanted), _READS_AT_ONCE):
-                some = wanted[at : at + _READS_AT_ONCE]
-                requests = [request for path, lists in some for request in self._requests(path, lists=lists)]
+            for at in range(0, len(wanted), _READS_IN_FLIGHT_MAX):
+                batch = wanted[at : at + _READS_IN_FLIGHT_MAX]
+                requests = [request for path, lists in batch for request in self._requests(path, lists=lists)]
                 replies = iter(await self._session.request_all(requests, connection=self.connection))
-                for path, lists in some:
+                for path, lists in batch:
                     work |= self._take_read(path, next(replies) if lists else None, next(replies))
             if self._copy.top not in self._children and not self._is_persistent and not work:
-                work = await self._await_top()
+                work = await self._watch_for_top()
 
     def _requests(self, path: str, *, lists: bool) -> Iterable[PlannedRequest]:
         """Yield the reads for one znode. The listing comes first, so a child added in between fires an event."""
@@ -420,11 +420,11 @@ class _Watching(_Source):
         yield PlannedRequest(Opcode.GET_DATA, body, partial(self._note_read, PathWatch.DATA, server_path))
 
     def _note_read(self, kind: PathWatch, path: bytes, code: int) -> None:
-        self._quiet_zxid = None if self._due else self._session.last_zxid
+        self._consistent_zxid = None if self._due else self._session.last_zxid
         if not self._is_persistent:
             self._note(kind, path, code)
 
-    async def _await_top(self) -> dict[str, bool]:
+    async def _watch_for_top(self) -> dict[str, bool]:
         """Set a one-shot watch for the creation of the top znode. If it exists by now, return it as work."""
         top = self._link.top
 

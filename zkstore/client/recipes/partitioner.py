@@ -53,13 +53,13 @@ def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int
     had = Counter(owners)
     share, extra = divmod(len(owners), len(members))
     ranked = sorted(members, key=lambda member: (-had[member], member))
-    room = {member: share + (rank < extra) for rank, member in enumerate(ranked)}
+    capacity = {member: share + (rank < extra) for rank, member in enumerate(ranked)}
     kept: dict[int, int] = {}
     for at, owner in enumerate(owners):
-        if owner is not None and room.get(owner):
-            room[owner] -= 1
+        if owner is not None and capacity.get(owner):
+            capacity[owner] -= 1
             kept[at] = owner
-    takers = (member for member, count in room.items() for _ in range(count))
+    takers = (member for member, count in capacity.items() for _ in range(count))
     return [kept[at] if at in kept else next(takers) for at in range(len(owners))]
 
 
@@ -129,14 +129,14 @@ class Partitioner(Site):
             znode = ProtectedZnode(
                 lease.client, lease.session_id, self._members, prefix, self._data, self._acl, home=self.path
             )
-            vigil = Vigil(lease.client)
+            watches = Vigil(lease.client)
             failure = None
             try:
                 async with anyio.create_task_group() as tasks:
                     running: dict[str | int, Body] = {}
                     try:
                         with suppress(SessionLostError):
-                            await self._follow(lease, znode, vigil, running, partial(self._start, tasks, function))
+                            await self._follow(lease, znode, watches, running, partial(self._start, tasks, function))
                         if not lease._is_closed:
                             _log.warning("lost the membership of %s and its partitions: %s", self.path, why_gone(lease))
                         was_member = True
@@ -148,7 +148,7 @@ class Partitioner(Site):
                 for other in group.exceptions[1:]:
                     failure.add_note(f"the call for another partition raised {other!r}")
             finally:
-                await clean_up(self._client, partial(_leave, znode, vigil))
+                await clean_up(self._client, partial(_leave, znode, watches))
             if failure is not None:
                 raise failure
 
@@ -171,7 +171,7 @@ class Partitioner(Site):
         self,
         lease: SessionLease,
         znode: ProtectedZnode,
-        vigil: Vigil,
+        watches: Vigil,
         running: dict[str | int, Body],
         start: Callable[[str | int], Body],
     ) -> None:
@@ -181,9 +181,9 @@ class Partitioner(Site):
         await self._ensure(lease.client, child_of(self.path, "locks"))
         while True:
             # Read the plan first, so that the member list is never older than the one that the plan was made for.
-            while (plan := await vigil.get(self._plan)) is None:
+            while (plan := await watches.get(self._plan)) is None:
                 await self._ensure(lease.client, self._plan)
-            names = await znode.without_twins(await vigil.children(self._members) or [])
+            names = await znode.without_twins(await watches.children(self._members) or [])
             if znode.name not in names:
                 return
             numbers = oldest_first(names, _MEMBER)
@@ -204,7 +204,7 @@ class Partitioner(Site):
                 for partition in running.keys() - own:
                     running.pop(partition).cancel()
                 running |= {partition: start(partition) for partition in own - running.keys()}
-            await vigil.wait()
+            await watches.wait()
 
     def _owners_in(self, data: bytes | None) -> list[int | None]:
         """Parse the plan. An invalid plan leaves every partition without an owner, and is then replaced."""
@@ -215,6 +215,6 @@ class Partitioner(Site):
         return [None] * len(self.partitions)
 
 
-async def _leave(znode: ProtectedZnode, vigil: Vigil) -> None:
+async def _leave(znode: ProtectedZnode, watches: Vigil) -> None:
     await znode.delete()
-    await vigil.end()
+    await watches.end()

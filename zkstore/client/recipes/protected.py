@@ -204,10 +204,10 @@ class ProtectedZnode:
         """Delete duplicates from creates that were applied after the search for them. Returns the other `names`."""
         if not self._lost_an_answer:
             return names
-        twins = [name for name in names if name.startswith(self._prefix) and name != self.name]
-        for name in twins:
+        duplicates = [name for name in names if name.startswith(self._prefix) and name != self.name]
+        for name in duplicates:
             await self._delete(name)
-        return [name for name in names if name not in twins]
+        return [name for name in names if name not in duplicates]
 
     async def delete(self) -> bool:
         """Delete the znode, whose name is never reused. Returns False if it was certainly gone already."""

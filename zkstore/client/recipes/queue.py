@@ -47,7 +47,7 @@ _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000
 _WATCH_CLAIM_AFTER_S: Final = 0.5
 _UNSEEN_MAX: Final = 100
-_SHORT_NAMES_MAX: Final = 500
+_RELIST_NAMES_MAX: Final = 500
 """Up to this many names, the queue is listed again for each returned item. In a long queue that is quadratic."""
 
 _log = logging.getLogger("zkstore.client.queue")
@@ -127,7 +127,7 @@ class QueueItem(Held):
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the claim on {self.id} of the queue {self.path}: {self._loss}")
         if self._unanswered_commits:
-            error.add_note("a transaction got no answer: it may have been committed while the claim still stood")
+            error.add_note("a transaction got no reply: it may have been committed while the claim was still held")
         return error
 
 
@@ -187,7 +187,7 @@ class Queue(QueueSite):
             )
         await self._once(self.path, partial(self._append, data, None))
 
-    async def _append(self, data: bytes, instead_of: str | None, ticket: Ticket) -> None:
+    async def _append(self, data: bytes, instead_of: str | None, marker: Ticket) -> None:
         def fill(transaction: Transaction) -> None:
             if instead_of is not None:
                 transaction.delete(instead_of)
@@ -195,12 +195,12 @@ class Queue(QueueSite):
 
         prefix = child_of(self._folders.items, "item-")
         try:
-            await ticket.spend(fill)
+            await marker.spend(fill)
         except NoNodeError as error:
             if error.path != prefix:
                 raise
-            await self._ensure(ticket.ops, self._folders.items)
-            await ticket.spend(fill)
+            await self._ensure(marker.ops, self._folders.items)
+            await marker.spend(fill)
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
         """Wait for the oldest free item. It is finished when the block ends without an error.
@@ -216,14 +216,14 @@ class Queue(QueueSite):
 
     @asynccontextmanager
     async def _take(self, limit_s: float) -> AsyncIterator[QueueItem]:
-        taking, item = await self._wait_for_item(limit_s)
-        undo = taking.lease.on_end(item._lose_with_session)
+        attempt, item = await self._wait_for_item(limit_s)
+        undo = attempt.lease.on_end(item._lose_with_session)
         try:
-            self._client.in_background(partial(taking.guard, item))
-            with taking.lease.relied_on(), item._body:
+            self._client.in_background(partial(attempt.guard, item))
+            with attempt.lease.relied_on(), item._body:
                 yield item
                 if not item._is_requeued:
-                    await taking.finish(item)
+                    await attempt.finish(item)
         except Exception as error:
             item._fail(error)
             if not item.is_lost or not is_sign_of_loss(error) or isinstance(error, LockLostError):
@@ -232,11 +232,11 @@ class Queue(QueueSite):
         finally:
             undo()
             item._release()
-            await taking.end()
-        if not taking.is_finished and (item.is_lost or not item._is_requeued):
+            await attempt.end()
+        if not attempt.is_finished and (item.is_lost or not item._is_requeued):
             raise item._error()
 
-    async def _wait_for_item(self, limit_s: float) -> tuple[_Taking, QueueItem]:
+    async def _wait_for_item(self, limit_s: float) -> tuple[_TakeAttempt, QueueItem]:
         consumers = _consumers.setdefault(self._client, OrderedDict())
         consumer = consumers[self.path] = consumers.get(self.path) or Consumer()
         consumers.move_to_end(self.path)
@@ -246,18 +246,18 @@ class Queue(QueueSite):
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
             async with consumer.turn if limit_s else nullcontext():
                 while True:
-                    taking = _Taking(self, await self._client.session_lease(), consumer)
+                    attempt = _TakeAttempt(self, await self._client.session_lease(), consumer)
                     try:
-                        item = await taking.search(waits=limit_s > 0)
+                        item = await attempt.search(waits=limit_s > 0)
                     except SessionLostError:
                         continue
                     except BaseException:
-                        await taking.end()
+                        await attempt.end()
                         raise
                     if item is None:
-                        await taking.end()
+                        await attempt.end()
                         break
-                    return taking, item
+                    return attempt, item
         raise self._timeout(f"got no item from {self.path}", limit_s)
 
     async def size(self) -> int:
@@ -343,7 +343,7 @@ def _text_of(failure: BaseException | None) -> str:
     return "".join(traceback.format_exception_only(failure)).strip()[:_ERROR_CHARS_MAX]
 
 
-class _Taking:
+class _TakeAttempt:
     """One `take` within one session: it searches for an item, and later finishes or returns it."""
 
     def __init__(self, queue: Queue, lease: SessionLease, consumer: Consumer) -> None:
@@ -370,10 +370,10 @@ class _Taking:
         await self._search.end()
         with anyio.move_on_after(_WATCH_CLAIM_AFTER_S):
             await self._body_over.wait()
-        vigil = Vigil(self._ops)
+        watches = Vigil(self._ops)
         while not self._body_over.is_set():
-            if await vigil.get(item.znode) is not None:
-                await vigil.wait()
+            if await watches.get(item.znode) is not None:
+                await watches.wait()
             elif not self._body_over.is_set():
                 item._lose_with_znode()
                 return
@@ -390,10 +390,10 @@ class _Taking:
 
         item.check()
         self._body_over.set()
-        ticket, path = Ticket(self._ops, item.znode), child_of(self._folders.items, item.id)
+        marker, path = Ticket(self._ops, item.znode), child_of(self._folders.items, item.id)
         item._unanswered_commits += 1
         try:
-            await ticket.spend(fill)
+            await marker.spend(fill)
         except RequestError as error:
             item._unanswered_commits -= 1
             if error.path not in (item.znode, path) or not isinstance(error, NoNodeError | BadVersionError):
@@ -401,7 +401,7 @@ class _Taking:
             item._lose(f"{error.path} was deleted or changed")
             return
         # After a lost reply, the claim may also be gone because somebody else deleted it.
-        if ticket.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
+        if marker.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
             item._unanswered_commits -= 1
             item._lose_with_znode()
             return
@@ -460,7 +460,7 @@ class _Taking:
                 for name in found.unseen:
                     transaction.delete(child_of(path, name))
             transaction.create(child_of(path, unseen), acl=acl)
-        if cursor is None or cursor.size <= _SHORT_NAMES_MAX:
+        if cursor is None or cursor.size <= _RELIST_NAMES_MAX:
             transaction.set(folders.waiting, b"")
         with suppress(NoNodeError):
             await self._search.commit(transaction, {delay: folders.delays, folders.waiting: folders.waiting})

@@ -33,11 +33,11 @@ class Waiter:
         name: the name of its znode; empty while it is not waiting.
     """
 
-    def __init__(self, ops: Operations, parent: str, mark: bytes, acl: tuple[Acl, ...]) -> None:
+    def __init__(self, ops: Operations, parent: str, token: bytes, acl: tuple[Acl, ...]) -> None:
         self.name = ""
         self._ops = ops
         self._parent = parent
-        self._mark = mark
+        self._token = token
         self._acl = acl
         self._is_in_doubt = False
 
@@ -54,7 +54,7 @@ class Waiter:
                 self._is_in_doubt = True
                 with suppress(NoNodeError):
                     prefix = child_of(self._parent, _PREFIX)
-                    path = await self._ops.create(prefix, self._mark, acl=self._acl, ephemeral=True, sequential=True)
+                    path = await self._ops.create(prefix, self._token, acl=self._acl, ephemeral=True, sequential=True)
                     self.name = path.rpartition("/")[2]
                 self._is_in_doubt = False
 
@@ -70,19 +70,19 @@ class Waiter:
         if not self._is_in_doubt:
             return
         await self._ops.sync()  # This server may lag behind the one that received the create.
-        for name in reversed(await self._line()):
+        for name in reversed(await self._list_waiters()):
             with suppress(NoNodeError):
-                if (await self._ops.get(child_of(self._parent, name)))[0] == self._mark:
+                if (await self._ops.get(child_of(self._parent, name)))[0] == self._token:
                     self.name = name
                     break
         self._is_in_doubt = False
 
-    async def _line(self) -> list[str]:
+    async def _list_waiters(self) -> list[str]:
         return list(oldest_first(await children_or_none(self._ops, self._parent), _WAITER))
 
     async def ahead(self) -> list[str] | None:
         """Return the names of the waiters ahead, in order, or None if this waiter was removed."""
-        line = await self._line()
+        line = await self._list_waiters()
         return list(takewhile(self.name.__ne__, line)) if self.name in line else None
 
     async def overtake(self) -> None:

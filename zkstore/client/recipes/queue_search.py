@@ -85,7 +85,7 @@ class Consumer:
 
     def __init__(self) -> None:
         self.turn = anyio.Lock()
-        self.had_company = self.was_idle = False
+        self.had_others = self.was_idle = False
         self.line_length = 1
 
 
@@ -105,11 +105,11 @@ class Search:
         self._ops = ops
         self._consumer = consumer
         # Identifies our znodes. The session id cannot, since tasks share a session.
-        self._mark = uuid.uuid4().hex.encode()
-        self._waiter = Waiter(ops, self._folders.waiting, self._mark, queue._acl)
-        self._vigil = Vigil(ops)
+        self._token = uuid.uuid4().hex.encode()
+        self._waiter = Waiter(ops, self._folders.waiting, self._token, queue._acl)
+        self._watches = Vigil(ops)
         self._is_first = False
-        self._look_at_s = math.inf
+        self._direct_check_at_s = math.inf
         self._awaited = ""  # the path of the future item that is being watched
         self._sends = 0
 
@@ -118,10 +118,10 @@ class Search:
         consumer, now_s = self._consumer, anyio.current_time()
         # Look directly at half the timeout, so that neither other waiters nor a stale cursor hide a free item.
         if waits:
-            self._look_at_s = (now_s + anyio.current_effective_deadline()) / 2
-        was_idle, had_company = consumer.was_idle, consumer.had_company
-        consumer.was_idle = consumer.had_company = False  # These values remain if no item comes.
-        if not ((was_idle or had_company) if waits else (had_company and not was_idle)):
+            self._direct_check_at_s = (now_s + anyio.current_effective_deadline()) / 2
+        was_idle, had_others = consumer.was_idle, consumer.had_others
+        consumer.was_idle = consumer.had_others = False  # These values remain if no item comes.
+        if not ((was_idle or had_others) if waits else (had_others and not was_idle)):
             cursor = (await self._read_cursor())[0]
             found = await (self._first_free(cursor) if cursor and waits else self._peek(cursor, syncs=not waits))
             if found is not None and (fence := await self._claim(found)) is not None:
@@ -129,59 +129,59 @@ class Search:
             if not waits and (found is None or await self._peek(self.cursor, syncs=True) is None):
                 return None
             was_idle = found is None
-        had_company, fence = await self._wait_in_line(waits=waits, is_idle=was_idle, expects_company=had_company)
+        had_others, fence = await self._wait_until_first(waits=waits, is_idle=was_idle, expects_others=had_others)
         was_idle = False
         if self._is_first:
-            was_idle, fence = await self._wait_for_item() if waits else (False, await self._race(self.cursor))
+            was_idle, fence = await self._wait_for_item() if waits else (False, await self._claim_any(self.cursor))
         if fence is not None:
-            consumer.was_idle, consumer.had_company = was_idle, had_company
+            consumer.was_idle, consumer.had_others = was_idle, had_others
         return fence
 
     async def end(self) -> None:
         """Leave the waiters, and remove the watches."""
         await self._waiter.leave()
-        await self._vigil.end()
+        await self._watches.end()
 
     # --- waiting ----------------------------------------------------------------------------------
 
-    async def _wait_in_line(self, *, waits: bool, is_idle: bool, expects_company: bool) -> tuple[bool, int | None]:
+    async def _wait_until_first(self, *, waits: bool, is_idle: bool, expects_others: bool) -> tuple[bool, int | None]:
         """Wait to become the first waiter, or for a direct look to decide. Returns (others wait, any fence)."""
         consumer, waiter, waiting = self._consumer, self._waiter, self._folders.waiting
         join = partial(waiter.join, partial(self._queue._ensure, self._ops, waiting))
-        before, had_company = await join(), False
+        before, had_others = await join(), False
         while True:
             path = child_of(waiting, before)
-            if expects_company and await self._vigil.get(path) is not None:
-                had_company = True
-                while not await self._wait_behind(path, self._patience_s(waits=waits, is_idle=is_idle)):
-                    if anyio.current_time() >= self._look_at_s:
-                        self._look_at_s = math.inf
-                        if (fence := await self._race((await self._read_cursor())[0])) is not None:
+            if expects_others and await self._watches.get(path) is not None:
+                had_others = True
+                while not await self._wait_behind(path, self._stuck_check_delay_s(waits=waits, is_idle=is_idle)):
+                    if anyio.current_time() >= self._direct_check_at_s:
+                        self._direct_check_at_s = math.inf
+                        if (fence := await self._claim_any((await self._read_cursor())[0])) is not None:
                             return True, fence
-                    elif not await self._check_line(path, syncs=not waits) and not waits:
+                    elif not await self._overtake_if_stuck(path, syncs=not waits) and not waits:
                         return True, None
             self.cursor, stat, stored_by = await self._read_cursor(is_watching=waits)
             consumer.line_length = max(1, stat.num_children if stat else 0)
             ahead = [] if stored_by == before or consumer.line_length == 1 else await waiter.ahead()
             if ahead == []:
                 self._is_first = True
-                return had_company or consumer.line_length > 1, None
-            before, expects_company = await join() if ahead is None else ahead[-1], True
+                return had_others or consumer.line_length > 1, None
+            before, expects_others = await join() if ahead is None else ahead[-1], True
 
-    def _patience_s(self, *, waits: bool, is_idle: bool) -> float:
+    def _stuck_check_delay_s(self, *, waits: bool, is_idle: bool) -> float:
         if not waits:
             return STUCK_S
         spread_s = self._consumer.line_length * (CHECK_IDLE_S if is_idle else CHECK_BUSY_S)
-        return min(STUCK_S + random.uniform(0, spread_s), self._look_at_s - anyio.current_time())
+        return min(STUCK_S + random.uniform(0, spread_s), self._direct_check_at_s - anyio.current_time())
 
-    async def _wait_behind(self, path: str, patience_s: float) -> bool:
-        """Wait for the watch on the waiter at `path`. Returns False if it has not fired within `patience_s`."""
-        with anyio.move_on_after(patience_s):
-            while self._vigil.watches(path):
-                await self._vigil.wait()
-        return not self._vigil.watches(path)
+    async def _wait_behind(self, path: str, timeout_s: float) -> bool:
+        """Wait for the watch on the waiter at `path`. Returns False if it has not fired within `timeout_s`."""
+        with anyio.move_on_after(timeout_s):
+            while self._watches.watches(path):
+                await self._watches.wait()
+        return not self._watches.watches(path)
 
-    async def _check_line(self, path: str, *, syncs: bool) -> bool:
+    async def _overtake_if_stuck(self, path: str, *, syncs: bool) -> bool:
         """Remove the waiters ahead if they are stuck. Returns False if no item is free."""
         if not syncs and not await self._queue._count(self._ops):
             return False
@@ -189,20 +189,20 @@ class Search:
         if found is not None and not await self._wait_behind(path, STUCK_S):
             stat = await retry(partial(self._ops.exists, self._item_path(found.name)))
             if stat is not None and stat.version == found.stat.version:
-                _log.info("the consumers ahead leave %s of %s alone; passing them", found.name, self._queue.path)
+                _log.info("the consumers ahead have not taken %s of %s; overtaking them", found.name, self._queue.path)
                 await self._waiter.overtake()
         return found is not None
 
     async def _wait_for_item(self) -> tuple[bool, int]:
         """Claim the next free item as the first waiter. Returns whether it had to wait, and the fence."""
-        vigil, folders, cursor = self._vigil, self._folders, self.cursor
+        watches, folders, cursor = self._watches, self._folders, self.cursor
         has_waited = False
         while True:
             if cursor is None or cursor.first is None:
                 cursor = await self._list(is_watching=True)
                 if not cursor.size:  # The queue is empty, so only a put can free an item, and the cursor stays valid.
-                    while vigil.watches(folders.items, WatchKind.CHILDREN):
-                        await vigil.wait()
+                    while watches.watches(folders.items, WatchKind.CHILDREN):
+                        await watches.wait()
                     has_waited, cursor.since_ms = True, now_ms()
                     if (found := await self._first_free(cursor)) is None:
                         cursor = None
@@ -211,7 +211,7 @@ class Search:
                     continue
             if not cursor.free:
                 path = self._item_path(item_name(cursor.next or 0))
-                if await vigil.exists(path) is None:
+                if await watches.exists(path) is None:
                     has_waited = True
                     if not await self._wait_for_put(path, cursor):
                         cursor = (await self._read_cursor(is_watching=True))[0] if self._is_cursor_changed else None
@@ -223,20 +223,20 @@ class Search:
 
     @property
     def _is_cursor_changed(self) -> bool:
-        return not self._vigil.watches(self._folders.waiting)
+        return not self._watches.watches(self._folders.waiting)
 
     async def _wait_for_put(self, path: str, cursor: Cursor) -> bool:
         """Wait for the item at `path` to be put. Returns False if the cursor becomes stale first."""
-        vigil = self._vigil
+        watches = self._watches
         if self._awaited not in ("", path):
-            await vigil.drop(self._awaited)
+            await watches.drop(self._awaited)
         self._awaited = path
-        with anyio.move_on_after(min(cursor.left_ms(now_ms()) / 1000, self._look_at_s - anyio.current_time())):
-            while vigil.watches(path) and not self._is_cursor_changed:
-                await vigil.wait()
-        if anyio.current_time() >= self._look_at_s:
-            self._look_at_s = math.inf
-        return not vigil.watches(path)
+        with anyio.move_on_after(min(cursor.left_ms(now_ms()) / 1000, self._direct_check_at_s - anyio.current_time())):
+            while watches.watches(path) and not self._is_cursor_changed:
+                await watches.wait()
+        if anyio.current_time() >= self._direct_check_at_s:
+            self._direct_check_at_s = math.inf
+        return not watches.watches(path)
 
     # --- finding ----------------------------------------------------------------------------------
 
@@ -247,7 +247,7 @@ class Search:
         """Return the cursor (None if stale), the Stat of its znode, and the waiter that stored it."""
         path, read = self._folders.waiting, None
         if is_watching:
-            while (read := await self._vigil.get(path)) is None:
+            while (read := await self._watches.get(path)) is None:
                 await self._queue._ensure(self._ops, path)
         else:
             with suppress(NoNodeError):
@@ -257,7 +257,7 @@ class Search:
             return None, stat, ""
         return cursor if cursor.left_ms(now_ms()) else None, stat, cursor.waiter
 
-    async def _race(self, cursor: Cursor | None) -> int | None:
+    async def _claim_any(self, cursor: Cursor | None) -> int | None:
         """Try to claim one free item after another. Returns the fence, or None if no item is free."""
         while (found := await self._peek(cursor, syncs=True)) is not None:
             if (fence := await self._claim(found)) is not None:
@@ -280,7 +280,7 @@ class Search:
         """List the queue into a new cursor. Delays are read after claims, since one txn ends a claim and delays it."""
         ops, folders = self._ops, self._folders
         if is_watching:
-            while (items := await self._vigil.children_and_stat(folders.items)) is None:
+            while (items := await self._watches.children_and_stat(folders.items)) is None:
                 await self._queue._ensure(ops, folders.items)
         elif (items := await self._children_and_stat(folders.items)) is None:
             return Cursor([], 0, 0, 0, now_ms(), 0)
@@ -363,7 +363,7 @@ class Search:
         assert cursor is not None
         claim = child_of(folders.claims, found.claim)
         transaction = self._ops.transaction().set(self._item_path(found.name), found.data, version=found.stat.version)
-        transaction.create(claim, self._mark, acl=self._queue._acl, ephemeral=True)
+        transaction.create(claim, self._token, acl=self._queue._acl, ephemeral=True)
         transaction.set(folders.waiting, replace(cursor, waiter=waiter.name if self._is_first else "").encode())
         if waiter.name:
             transaction.delete(waiter.path)
@@ -376,7 +376,7 @@ class Search:
             if self._sends > 1:  # An earlier send may have succeeded, with its reply lost.
                 with suppress(NoNodeError):
                     mark, stat = await retry(partial(self._ops.get, claim))
-                    if mark == self._mark:
+                    if mark == self._token:
                         waiter.name = ""
                         return stat.czxid
             return None

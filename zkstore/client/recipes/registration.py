@@ -53,7 +53,7 @@ _DATA_BYTES_SAFE: Final = 1024
 # After this many lost connections in a row with the same large data, assume that the server's limit is lower.
 _WRITES_MAX: Final = 5
 _LEAVE_S_MAX: Final = 2.0
-_AFTER_REFUSAL_S: Final = 1.0
+_RETRY_AFTER_ERROR_S: Final = 1.0
 
 _log = logging.getLogger("zkstore.client.registration")
 
@@ -130,12 +130,12 @@ class Registration:
         self._lease: SessionLease | None = None  # the session in which the znode was last seen
         self._lookout: tuple[str, Lookout] | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
-        self._rival = 0  # the other session that holds the name
+        self._other_owner = 0  # the other session that holds the name
         self._refusal: ZkStoreError | None = None
         self._failure: Exception | None = None
         self._is_used = self._is_entered = self._is_wanted = self._is_running = False
         self._is_due = True
-        self._is_missed = False  # whether the znode has been logged as missing
+        self._is_logged_missing = False  # whether the znode has been logged as missing
         self._woken, self._moved = Bell(), Bell()
 
     def __repr__(self) -> str:
@@ -202,7 +202,7 @@ class Registration:
             await while_worth_waiting(self._client, self._client.session_lease)
             self._start()
             if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:
-                self._miss("no server has answered yet")
+                self._log_missing("no server has answered yet")
             return
         # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._timeout_ms or self._client.timeout_ms
@@ -212,8 +212,8 @@ class Registration:
             await self._until_decided()
         if self.is_registered:
             return
-        if self._rival:
-            raise self._taken()
+        if self._other_owner:
+            raise self._name_taken_error()
         raise ConnectionLossError(f"no server answered within {limit_ms:.0f} ms, so {self._asked} is not registered")
 
     def _start(self) -> None:
@@ -221,7 +221,7 @@ class Registration:
         self._client.in_background(self._run)
 
     async def _until_decided(self) -> None:
-        while not (self._timeout_ms == 0 and self._rival):
+        while not (self._timeout_ms == 0 and self._other_owner):
             self._check_open()
             if self.is_registered and self._written is not None:
                 return
@@ -242,15 +242,17 @@ class Registration:
             while self._is_running and self._client.state.is_connected:
                 await self._moved.wait()
 
-    def _taken(self) -> NodeExistsError:
+    def _name_taken_error(self) -> NodeExistsError:
         error = NodeExistsError(self._path)
-        holder = f"the session {self._rival % 2**64:#x} holds it" if self._rival else "it is a persistent znode"
+        holder = (
+            f"the session {self._other_owner % 2**64:#x} holds it" if self._other_owner else "it is a persistent znode"
+        )
         error.add_note(f"{holder}; register another name")
         return error
 
-    def _miss(self, reason: str) -> None:
-        if self._is_wanted and not self._is_missed:
-            self._is_missed = True
+    def _log_missing(self, reason: str) -> None:
+        if self._is_wanted and not self._is_logged_missing:
+            self._is_logged_missing = True
             _log.warning("%s is not registered: %s", self._path, reason)
 
     def _wake(self) -> None:
@@ -266,70 +268,70 @@ class Registration:
                 undo = lease.on_end(self._wake)
                 try:
                     with suppress(SessionLostError):
-                        await self._keep(lease)
+                        await self._maintain(lease)
                         await self._leave(lease)
                 finally:
                     undo()
                     if self._lease is not None and lease.is_over and not lease._is_closed:
-                        self._miss("its session was lost")
+                        self._log_missing("its session was lost")
                     self._lease = self._lookout = None
         except Exception as error:  # noqa: BLE001 - the user's task raises it
             self._failure = error
             if self._is_entered and not isinstance(error, SessionLostError):
-                _log.warning("%s is no longer kept, and may stay until its session ends: %s", self._path, error)
+                _log.warning("%s is no longer maintained, and may stay until its session ends: %s", self._path, error)
         finally:
             if self._is_wanted and self._failure is None:
                 self._failure = SessionLostError("the client is closed")
             self._is_running = False
             self._moved.ring()
 
-    async def _keep(self, lease: SessionLease) -> None:
+    async def _maintain(self, lease: SessionLease) -> None:
         if self._owner:
             await retry(lease.client.sync)  # A lagging server might not show the former session's znode.
         while self._is_wanted:
             self._is_due = False
             pause_s = math.inf
             try:
-                if not await retry(partial(self._mend, lease)):
+                if not await retry(partial(self._reconcile, lease)):
                     self._is_due = True
                     continue
                 self._refusal = None
             except RequestError as error:
                 if self._is_entered and str(error) != str(self._refusal):
-                    _log.warning("cannot keep %s, and will try again: %s", self._path, error)
-                self._refusal, pause_s = error, _AFTER_REFUSAL_S
+                    _log.warning("cannot maintain %s, and will try again: %s", self._path, error)
+                self._refusal, pause_s = error, _RETRY_AFTER_ERROR_S
             self._moved.ring()
             if not self._is_due:
                 with anyio.move_on_after(pause_s):
                     await self._woken.wait()
 
-    async def _mend(self, lease: SessionLease) -> bool:
+    async def _reconcile(self, lease: SessionLease) -> bool:
         """Take one step towards the desired state. Returns True if there is nothing to do until something changes."""
         await self._search(lease)
-        found = await self._look(lease) if self._owner or not self._is_sequential else None
-        data, rival, self._rival = self._data, self._rival, 0
+        found = await self._read_and_watch(lease) if self._owner or not self._is_sequential else None
+        data, other_owner, self._other_owner = self._data, self._other_owner, 0
         if not self._is_wanted:
             return True
         if self._lease is not None and (found is None or not self._is_own(found[1])):
-            self._miss("its znode was deleted")
+            self._log_missing("its znode was deleted")
         if found is None or (self._is_sequential and not self._is_own(found[1])):
             self._lease, self._owner = None, 0
             await self._create(lease, data)
             return False
         held, stat = found
         if not self._is_own(stat):
-            self._lease, self._owner, self._rival = None, 0, stat.ephemeral_owner
-            if not self._rival:
-                raise self._taken()
-            if self._rival != rival and self._timeout_ms != 0:
-                _log.warning("waiting for %s, which the session %#x holds", self._path, self._rival % 2**64)
+            self._lease, self._owner, self._other_owner = None, 0, stat.ephemeral_owner
+            if not self._other_owner:
+                raise self._name_taken_error()
+            if self._other_owner != other_owner and self._timeout_ms != 0:
+                _log.warning("waiting for %s, which the session %#x holds", self._path, self._other_owner % 2**64)
             return True
         self._czxid = stat.czxid
         if self._owner != lease.session_id:
             return True
         self._lease = lease
-        if self._is_missed:
-            self._is_missed = False
+        if self._is_logged_missing:
+            self._is_logged_missing = False
             _log.info("%s is registered now", self._path)
         if held == data:
             self._written, self._writes = data, 0
@@ -351,23 +353,25 @@ class Registration:
             if self._writes < _WRITES_MAX or len(data) <= _DATA_BYTES_SAFE:
                 raise
             error = MarshallingError(self._asked)
-            error.add_note(f"the server keeps hanging up on these {len(data)} bytes; check its jute.maxbuffer")
+            error.add_note(
+                f"the server keeps closing the connection on these {len(data)} bytes; check its jute.maxbuffer"
+            )
             raise error from None
 
     def _is_own(self, stat: Stat) -> bool:
         return stat.ephemeral_owner == self._owner != 0 and self._czxid in (0, stat.czxid)
 
-    async def _look(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
+    async def _read_and_watch(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
         """Read the znode, and watch it."""
         if self._lookout is not None and self._lookout[0] != self._path:
             await self._stop_watching(lease)
-        lookout = Lookout(self._wake) if self._lookout is None or self._lookout[1].closed else None
+        watch = Lookout(self._wake) if self._lookout is None or self._lookout[1].closed else None
         try:
-            found = await lease.client.get(self._path, watch=lookout)
+            found = await lease.client.get(self._path, watch=watch)
         except NoNodeError:
             return None
-        if lookout is not None:
-            self._lookout = self._path, lookout
+        if watch is not None:
+            self._lookout = self._path, watch
         return found
 
     async def _stop_watching(self, lease: SessionLease) -> None:

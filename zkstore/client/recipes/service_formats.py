@@ -295,4 +295,4 @@ def write_instance(instance: Instance, service: str, now_ms: int) -> bytes:
     try:
         return json.dumps(entry, separators=(",", ":"), allow_nan=False).encode()
     except (TypeError, ValueError) as error:
-        raise ValueError(f"metadata must be fit for JSON: {error}") from None
+        raise ValueError(f"metadata must be serializable as JSON: {error}") from None

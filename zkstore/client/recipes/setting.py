@@ -46,7 +46,13 @@ UNREAD_BYTES_MAX = 16 << 20
 """A reader with more than this unread skips its oldest values, so that it never delays `LiveSetting.value`."""
 
 _VALUE_BYTES: Final = 400  # Python's memory overhead for one value, without its text
-_UNANSWERED: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError, ThrottledOpError)
+_OUTCOME_UNKNOWN: Final = (
+    ConnectionLossError,
+    SessionExpiredError,
+    SessionLostError,
+    SessionMovedError,
+    ThrottledOpError,
+)
 _PAUSE_S: Final = 0.05
 # Retries are limited, because a server closes the connection on every request above its jute.maxbuffer.
 _TRIES_MAX: Final = 8
@@ -175,7 +181,7 @@ class LiveSetting(Generic[T]):
         self._changes += 1
         data = self._stored(znode)
         if znode is None:
-            _log.info("%s is gone or closed to this client, so the setting has its default again", self.path)
+            _log.info("%s is deleted or unreadable, so the setting has its default again", self.path)
         try:
             value = self._decode(data)
         except Exception as error:  # noqa: BLE001  # The user's `validate` may raise anything.
@@ -229,7 +235,7 @@ class LiveSetting(Generic[T]):
         data = self._encode(value)
         async with self._writing:
             # If the outcome is unknown, the znode has changed during this call: to this value, or to a newer one.
-            while await self._swap(await self._basis(), data) is False:
+            while await self._compare_and_set(await self._basis(), data) is False:
                 pass
 
     async def update(self, function: Callable[[T], T]) -> T:
@@ -255,10 +261,10 @@ class LiveSetting(Generic[T]):
         return basis, self._decode(self._stored(basis.znode))  # A copy, which the function may change in place.
 
     async def _end_update(self, basis: _Basis, new: T) -> bool:
-        is_stored = await self._swap(basis, self._encode(new))
+        is_stored = await self._compare_and_set(basis, self._encode(new))
         if is_stored is None:
             raise ConnectionLossError(
-                f"the answer to an update of {self.path} was lost, and the znode has changed since, by this update or"
+                f"the reply to an update of {self.path} was lost, and the znode has changed since, by this update or"
                 " by another writer; look at the value before you repeat it"
             )
         return is_stored
@@ -267,7 +273,7 @@ class LiveSetting(Generic[T]):
         await self.sync()
         return _Basis(self._mirror.get(self.path), self._changes)
 
-    async def _swap(self, basis: _Basis, data: bytes) -> bool | None:
+    async def _compare_and_set(self, basis: _Basis, data: bytes) -> bool | None:
         """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
@@ -277,7 +283,7 @@ class LiveSetting(Generic[T]):
             except (BadVersionError, NodeExistsError, NoNodeError):
                 if not is_in_doubt:
                     return False
-            except _UNANSWERED:
+            except _OUTCOME_UNKNOWN:
                 is_in_doubt = True
                 await anyio.sleep(_PAUSE_S)
             else:
@@ -289,7 +295,7 @@ class LiveSetting(Generic[T]):
             if now.changes != basis.changes:
                 return False if _is_overtaken(basis.znode, now.znode, data) else None
         raise ConnectionLossError(
-            f"{_TRIES_MAX} tries to write {len(data)} bytes to {self.path} got no answer, and one may still arrive;"
+            f"{_TRIES_MAX} tries to write {len(data)} bytes to {self.path} got no reply, and one may still arrive;"
             " check the network, and the server's jute.maxbuffer"
         )
 

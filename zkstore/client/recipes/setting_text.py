@@ -14,7 +14,7 @@ from enum import Enum
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
-_TRUTHS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
+_BOOLEANS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 _EXPECTED: Final[dict[Any, str]] = {
     bool: "true or false",
     int: "a whole number",
@@ -93,8 +93,8 @@ def decode(kind: Any, data: bytes) -> Any:
     if kind is str:
         return text[:-2] if text.endswith("\r\n") else text.removesuffix("\n")
     text = text.strip()
-    if kind is bool and text.lower() in _TRUTHS:
-        return _TRUTHS[text.lower()]
+    if kind is bool and text.lower() in _BOOLEANS:
+        return _BOOLEANS[text.lower()]
     if kind in (int, float):
         with suppress(ValueError):
             return _typed(kind, kind(text))

@@ -36,20 +36,20 @@ class Shape(NamedTuple):
     is_common: bool = False
 
 
-_EITHER: Final = "lock or election"
+_LOCK_OR_ELECTION: Final = "lock or election"
 _READ_WRITE: Final = "read-write lock"
 _ELECTION: Final = "election"
 _SEMAPHORE: Final = "semaphore"
 _SERVICE: Final = "service"
 
-_OURS: Final = (
-    Shape("__lock__", "exclusive", _EITHER, "zkstore or kazoo"),
-    Shape("-lock-", "exclusive", _EITHER, "Curator"),  # InterProcessMutex and LeaderSelector
+_OUR_SCHEMES: Final = (
+    Shape("__lock__", "exclusive", _LOCK_OR_ELECTION, "zkstore or kazoo"),
+    Shape("-lock-", "exclusive", _LOCK_OR_ELECTION, "Curator"),  # InterProcessMutex and LeaderSelector
     Shape("__rlock__", "read", _READ_WRITE, "zkstore or kazoo"),
     Shape("__lease[1-9][0-9]{0,99}__", "lease", _SEMAPHORE, "zkstore"),
 )
-_SHAPES: Final = (
-    *_OURS,
+_SCHEMES: Final = (
+    *_OUR_SCHEMES,
     Shape("__WRIT__", "exclusive", _READ_WRITE, "Curator"),
     Shape("__READ__", "read", _READ_WRITE, "Curator"),
     Shape("-latch-", "exclusive", _ELECTION, "Curator"),
@@ -73,7 +73,7 @@ class Pool(NamedTuple):
     style: str
 
 
-_POOLS: Final = (
+_SEMAPHORE_LAYOUTS: Final = (
     Pool("", r"[0-9a-f]{32}", "-__lock__", "kazoo"),
     Pool("/leases", f".*lease-{NUMBER}", "/locks", "Curator"),
 )
@@ -106,8 +106,8 @@ class Place(NamedTuple):
     shape: Shape
 
 
-_OUR_PATTERN: Final = _pattern(_OURS)
-_ANY_PATTERN: Final = _pattern(_SHAPES)
+_OUR_PATTERN: Final = _pattern(_OUR_SCHEMES)
+_ANY_PATTERN: Final = _pattern(_SCHEMES)
 
 
 def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Place]:
@@ -116,7 +116,7 @@ def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Plac
     places = []
     for name in names:
         if (match := search(name)) and match.lastindex:
-            shape = _SHAPES[match.lastindex - 1]
+            shape = _SCHEMES[match.lastindex - 1]
             leases = int(match[0].strip("_").removeprefix("lease")) if shape.kind == "lease" else 0
             places.append(Place(name, shape.kind, leases, int(name[match.end() :]), shape))
     return sorted(places, key=lambda place: place.sequence)
@@ -194,7 +194,7 @@ class Use(NamedTuple):
 
 def _owners_of(path: str) -> list[str]:
     """Return the paths of the semaphores that a znode may be part of, and then its own."""
-    ends = (end for pool in _POOLS for end in (pool.leases, pool.waiters) if end and path.endswith(end))
+    ends = (end for pool in _SEMAPHORE_LAYOUTS for end in (pool.leases, pool.waiters) if end and path.endswith(end))
     return [*(owner for end in ends if (owner := path.removesuffix(end)) and not owner.endswith("/")), path]
 
 
@@ -211,15 +211,15 @@ def look_at(path: str, source: VisibleZnodes) -> Use | None:
 def lock_at(path: str, source: VisibleZnodes) -> Use | None:
     """Return the lock, election or semaphore at `path`, or the semaphore that `path` is part of."""
     for owner in _owners_of(path):
-        for pool in _POOLS:
+        for pool in _SEMAPHORE_LAYOUTS:
             is_part = owner == path or path in (owner + pool.leases, owner + pool.waiters)
-            if is_part and (use := _pool_at(owner, pool, source)):
+            if is_part and (use := _semaphore_at(owner, pool, source)):
                 return use
-    line = _line_at(path, source)
+    line = _contenders_at(path, source)
     if not line:
         return None
     places = [place for place, _ in line]
-    shape = next((place.shape for place in places if place.shape.recipe != _EITHER), places[0].shape)
+    shape = next((place.shape for place in places if place.shape.recipe != _LOCK_OR_ELECTION), places[0].shape)
     holders, holds = holder_count(places), "leads" if shape.recipe == _ELECTION else "holds"
     modes = {"exclusive": "write", "read": "read"} if shape.recipe == _READ_WRITE else {}
     participants = [
@@ -234,7 +234,7 @@ def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -
     return Participant(path, state, "", (data or b"")[:_NAME_BYTES_MAX].decode("utf-8", "replace"), stat)
 
 
-def _line_at(path: str, source: VisibleZnodes) -> list[tuple[Place, Participant]]:
+def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[Place, Participant]]:
     names = source.names(path) or ()
     if not places_of([*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]], of_any_client=True):
         return []  # Checking a sample avoids matching a million unrelated names.
@@ -256,7 +256,7 @@ def _czxid(participant: Participant) -> int:
     return participant.stat.czxid if participant.stat else 0
 
 
-def _pool_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
+def _semaphore_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
     if source.names(path + pool.waiters) is None:
         return None
     names = filter(re.compile(pool.lease).fullmatch, source.names(path + pool.leases) or ())
@@ -264,7 +264,7 @@ def _pool_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
     holders = sorted((_contender(each, "holds", znode) for each, znode in znodes.items()), key=_czxid)
     if not holders:
         return None
-    waiters = [each for _, each in _line_at(path + pool.waiters, source)]
+    waiters = [each for _, each in _contenders_at(path + pool.waiters, source)]
     leases = 0
     if not pool.leases:  # kazoo keeps the size in the semaphore's data, and writes a waiter's name as b'name'.
         waiters = [each._replace(name=re.sub(r"\Ab'(.*)'\Z", r"\1", each.name)) for each in waiters]

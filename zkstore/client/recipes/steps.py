@@ -71,29 +71,28 @@ class Site:
         while True:
             ops = (await self._client.session_lease(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
-            ticket = Ticket(ops, path)
+            marker = Ticket(ops, path)
             try:
-                while not await ticket.create(self._acl):
-                    await self._ensure(ticket.ops, parent)
-                return await write(ticket)
+                while not await marker.create(self._acl):
+                    await self._ensure(marker.ops, parent)
+                return await write(marker)
             except SessionLostError:
-                if ticket.is_in_doubt:
+                if marker.is_in_doubt:
                     raise ConnectionLossError(
-                        f"the session ended before a write to {self.path} got its answer; "
-                        "it was done once or not at all"
+                        f"the session ended before a write to {self.path} got its reply; it was done once or not at all"
                     ) from None
             except NoNodeError as error:
-                if error.path != ticket.path:
+                if error.path != marker.path:
                     raise
             except NoAuthError as error:
-                if error.path != ticket.path:
+                if error.path != marker.path:
                     raise
                 raise NoAuthError(
                     self.path, reason=f"you need the rights to create and delete below {parent}"
                 ) from None
             finally:
-                if not ticket.is_spent:
-                    await clean_up(self._client, partial(ticket.discard, parent))
+                if not marker.is_spent:
+                    await clean_up(self._client, partial(marker.discard, parent))
 
 
 class Ticket:
@@ -166,7 +165,7 @@ class Vigil:
     def __init__(self, ops: Operations) -> None:
         self._ops = ops
         self._woken = anyio.Event()
-        self._lookouts: dict[tuple[str, WatchKind], Lookout] = {}
+        self._one_shots: dict[tuple[str, WatchKind], Lookout] = {}
         self._is_reading = False
 
     def wake(self) -> None:
@@ -194,38 +193,38 @@ class Vigil:
         return await self._read(self._ops.get, path, WatchKind.DATA)
 
     async def _read(self, read: Callable[..., Awaitable[T]], path: str, kind: WatchKind) -> T | None:
-        lookout = self._lookouts.get((path, kind))
-        if lookout is None or lookout.closed:
-            lookout = self._lookouts[path, kind] = Lookout(self.wake)
+        watch = self._one_shots.get((path, kind))
+        if watch is None or watch.closed:
+            watch = self._one_shots[path, kind] = Lookout(self.wake)
         self._is_reading = True
         try:
-            found = await retry(partial(read, path, watch=lookout))
+            found = await retry(partial(read, path, watch=watch))
         except NoNodeError:
             found = None
-            del self._lookouts[path, kind]
+            del self._one_shots[path, kind]
         self._is_reading = False
         return found
 
     @property
     def is_watching(self) -> bool:
-        return not all(lookout.closed for lookout in self._lookouts.values())
+        return not all(watch.closed for watch in self._one_shots.values())
 
     def watches(self, path: str, kind: WatchKind = WatchKind.DATA) -> bool:
         """Return whether this watch is set and has not fired."""
-        return (path, kind) in self._lookouts and not self._lookouts[path, kind].closed
+        return (path, kind) in self._one_shots and not self._one_shots[path, kind].closed
 
     async def drop(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
         """Remove one watch, unless it has fired."""
-        if (path, kind) in self._lookouts:
-            self._lookouts[path, kind].closed = True
+        if (path, kind) in self._one_shots:
+            self._one_shots[path, kind].closed = True
             await self._ops._drop_abandoned_watch(path, kind)
-            self._lookouts.pop((path, kind), None)
+            self._one_shots.pop((path, kind), None)
 
     async def end(self) -> None:
         """Remove the watches that have not fired."""
         if self._is_reading:
             await retry(self._ops.sync)  # A cancelled read still sets its watch when its reply arrives.
-        for path, kind in list(self._lookouts):
+        for path, kind in list(self._one_shots):
             await self.drop(path, kind)
 
 

@@ -50,11 +50,11 @@ _BY_NAME_MAX: Final = 100_000
 # The most writes per transaction when there are several, so that other clients do not wait long.
 _STEPS_MAX: Final = 1_000
 _STEP_BYTES: Final = 40  # a write's overhead in a request, besides its path, data and ACL
-_ALONE_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
+_SINGLE_REQUEST_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
 """The exact overhead of a request with a single write."""
 _TTL_BYTES: Final = 8
 _LOSSES_MAX: Final = 3
-_PASSING: Final = "~zkstore"
+_FILLER_NAME: Final = "~zkstore"
 _NEEDS: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
 
 
@@ -70,7 +70,7 @@ def fits(plan: Plan, bytes_max: int) -> bool:
 def demand_room(plan: Plan, bytes_max: int) -> None:
     """Raise RequestTooLargeError if a single write exceeds the server's request limit, `bytes_max`."""
     for step in plan.steps:
-        size = _ALONE_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
+        size = _SINGLE_REQUEST_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
         if step.verb in (StepVerb.CREATE, StepVerb.SET_ACL):
             size += _acl_bytes(step.acl) + (0 if step.ttl_ms is None else _TTL_BYTES)
         if size > bytes_max:
@@ -117,7 +117,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
     if stat is None:
         return None if expected is None else "was deleted"
     if expected is None:
-        return f"was created anew at {zxids.text(stat.czxid)}"
+        return f"was recreated at {zxids.text(stat.czxid)}"
     if stat.czxid != expected.czxid:
         return f"is another one: created at {zxids.text(stat.czxid)}, not {zxids.text(expected.czxid)}"
     versions = [("version", stat.version, expected.version), ("ACL", stat.aversion, expected.aversion)]
@@ -236,7 +236,7 @@ class _Run:
                 behind[path] = count
         total, done = sum(behind.values()), 0
         while behind:
-            steps = list(_passing(behind))
+            steps = list(_filler_writes(behind))
             try:
                 steps = steps[: await self._commit(steps, together=2)]
             except RequestError as error:
@@ -245,7 +245,7 @@ class _Run:
                 path = error.path.rpartition("/")[0] or "/"
                 del behind[path]
                 if not isinstance(error, NoNodeError):  # The server deletes empty containers.
-                    failures[path] = f"the server refused a child ({error.name}). Mend that, and do the same again"
+                    failures[path] = f"the server refused a child ({error.name}). Fix that, and run it again"
                 continue
             for step in steps[::2]:
                 path = step.path.rpartition("/")[0] or "/"
@@ -253,9 +253,9 @@ class _Run:
                 if not behind[path]:
                     del behind[path]
             done += len(steps) // 2
-            self._progress(f"{done:,} of {total:,} sequential numbers are passed")
+            self._progress(f"{done:,} of {total:,} sequence numbers skipped")
         return [
-            f"sequential names below {path} do not go on at {self._counters.get(path) or self._by_name[path]}: {why}"
+            f"sequential names below {path} do not continue at {self._counters.get(path) or self._by_name[path]}: {why}"
             for path, why in failures.items()
         ]
 
@@ -277,7 +277,7 @@ class _Run:
         if self._made or is_open or isinstance(error, ClientError):
             total = len(self._plan.steps)
             note = f"some of the writes may be made already (at least {min(self._made, total):,} of {total:,})"
-            error.__notes__ = [f"{note}. Do the same again to finish"]
+            error.__notes__ = [f"{note}. Run it again to finish"]
             if is_open:
                 error.add_note("until then, some ACLs have one more entry, which lets you write")
 
@@ -309,7 +309,7 @@ class _Run:
                 await _send(self._client, part)
                 return len(part)
             except ConnectionLossError as error:
-                if together == 1 and await self._has_landed(part):
+                if together == 1 and await self._was_applied(part):
                     return len(part)
                 size = sum(map(_bytes_of, part))
                 losses += len(part) == together
@@ -320,11 +320,11 @@ class _Run:
                     ) from error
                 self._bytes_max = min(self._bytes_max, size // 2)
 
-    async def _has_landed(self, part: Sequence[SubtreeWrite]) -> bool:
+    async def _was_applied(self, part: Sequence[SubtreeWrite]) -> bool:
         """Return whether a transaction whose reply was lost was applied, by its first and last detectable write."""
         await self._client.sync()
-        telling = [step for step in part if step.verb is not StepVerb.SET or step.version is not None]
-        for step in telling[:1] + telling[-1:]:
+        detectable = [step for step in part if step.verb is not StepVerb.SET or step.version is not None]
+        for step in detectable[:1] + detectable[-1:]:
             stat = await self._client.exists(step.path)
             if stat is None or stat.ephemeral_owner:
                 is_made = stat is None and step.verb is StepVerb.DELETE
@@ -332,7 +332,7 @@ class _Run:
                 is_made = step.verb is StepVerb.CREATE or (step.verb is StepVerb.SET and stat.version != step.version)
             if not is_made:
                 return False
-        return bool(telling)
+        return bool(detectable)
 
 
 async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
@@ -348,11 +348,11 @@ async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
     await transaction.commit()
 
 
-def _passing(behind: dict[str, int]) -> Iterator[SubtreeWrite]:
+def _filler_writes(behind: dict[str, int]) -> Iterator[SubtreeWrite]:
     """Yield one transaction's worth of create and delete pairs. No client ever sees these children."""
     room = _STEPS_MAX // 2
     for parent, count in behind.items():
-        path = f"{parent.rstrip('/')}/{_PASSING}"
+        path = f"{parent.rstrip('/')}/{_FILLER_NAME}"
         yield from (SubtreeWrite(StepVerb.CREATE, path), SubtreeWrite(StepVerb.DELETE, path)) * min(count, room)
         room -= count
         if room <= 0:

@@ -12,13 +12,13 @@ from zkstore.errors import ZkStoreError
 
 T = TypeVar("T")
 
-_AT_ONCE_MAX: Final = 64
+_IN_FLIGHT_MAX: Final = 64
 
 
 async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
     """Yield each path, in order, with the result of `ask`. Raises the error of the first path that fails."""
-    for first in range(0, len(paths), _AT_ONCE_MAX):
-        part = paths[first : first + _AT_ONCE_MAX]
+    for first in range(0, len(paths), _IN_FLIGHT_MAX):
+        part = paths[first : first + _IN_FLIGHT_MAX]
         results: dict[str, T | ZkStoreError] = {}
         async with anyio.create_task_group() as group:
             for path in part:

@@ -75,7 +75,7 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
     Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted.
     """
     kept, ephemerals = _without_ephemerals(changes) if spares_ephemerals else (list(changes), 0)
-    born = Counter(parent_of(path) for path, now, then in kept if now is None and then is not None)
+    created_counts = Counter(parent_of(path) for path, now, then in kept if now is None and then is not None)
     steps: dict[StepVerb, list[SubtreeWrite]] = {
         verb: [] for verb in (StepVerb.DELETE, StepVerb.CREATE, StepVerb.SET, StepVerb.SET_ACL, StepVerb.ADVANCE)
     }
@@ -91,7 +91,7 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
         if then is None:
             continue
         data, acl, counter = records_.data_of(then), acl_of(then), records_.children_ever(then)
-        if counter <= born.get(name, 0) + (0 if now is None else records_.children_ever(now)):
+        if counter <= created_counts.get(name, 0) + (0 if now is None else records_.children_ever(now)):
             counter = 0
         if now is None:
             extras = records_.extras_of(then)
@@ -130,7 +130,7 @@ def demand_childless(changes: Iterable[RecordChange]) -> None:
         if (later := records_.stat_of(now).num_children - leaving[path]) > 0:
             raise StorageError(
                 f"{text_of(path)} cannot be deleted: {later} of its children came later",
-                advice="Take back all that happened below it since then, not this txn alone",
+                advice="Undo everything that happened below it since then, not this txn alone",
             )
 
 

@@ -27,7 +27,7 @@ StreamDialler = Callable[[Address], Awaitable[Any]]
 
 HUNG_UP: Final = "the server closed the connection"
 
-_OTHERS_AFTER_S: Final = 0.5
+_NEXT_ADDRESS_AFTER_S: Final = 0.5
 _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 
 
@@ -46,7 +46,7 @@ async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
     errors: list[OSError] = []
     for each in random.sample(ips, len(ips)) if len(ips) > 1 else ():
         try:
-            with anyio.move_on_after(_OTHERS_AFTER_S):
+            with anyio.move_on_after(_NEXT_ADDRESS_AFTER_S):
                 return await loop.open_tcp(each, address.port)
             slow.append(each)
         except OSError as error:
@@ -75,7 +75,9 @@ def dial_tls(context: ssl.SSLContext) -> StreamDialler:
     connect("zk1:2281", dial=dial_tls(ssl.create_default_context(cafile="ca.pem")))
     """
     if not hasattr(context, "wrap_bio"):
-        raise TypeError(f"dial_tls takes an SSLContext, as ssl.create_default_context(cafile=...), not {context!r}")
+        raise TypeError(
+            f"dial_tls takes an SSLContext, such as ssl.create_default_context(cafile=...), not {context!r}"
+        )
     return _TlsDialler(context)
 
 
@@ -96,7 +98,7 @@ async def look_up(address: Address) -> list[str]:
     try:
         return sorted(set(await loops.current().addresses_of(address.host, address.port)))
     except UnicodeError as error:  # Treat an invalid name, such as `a..b`, as unknown: other servers may work.
-        raise OSError(f"not a host's name: {error}") from None
+        raise OSError(f"invalid host name: {error}") from None
 
 
 def plain_reason(error: BaseException) -> str:

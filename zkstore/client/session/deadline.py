@@ -44,10 +44,10 @@ MARGIN: Final = 1 / 20
 """A safety margin, for a lock's holder to stop and for clock drift."""
 PROBE: Final = 1 / 8
 """The interval between probes while a session is relied on."""
-_REPORT: Final = 1 / 4
-_GRAIN: Final = 1 / 32
-_FRESH: Final = 0.6
-_STALE: Final = 0.7
+_REPORT_DELAY: Final = 1 / 4
+_MARK_SPACING: Final = 1 / 32
+_CONFIRMED_AGE_MAX: Final = 0.6
+_PRESUMED_AGE: Final = 0.7
 
 
 class Deadline:
@@ -83,10 +83,10 @@ class Deadline:
         """Record the reply to a request that was sent at `sent_s`."""
         with self._lock:
             self._heard_s = max(self._heard_s, sent_s)
-            marks, reported_s = self._marks, now_s + self.timeout_s * _REPORT
-            if not marks or reported_s - marks[-1][0] >= self.timeout_s * _GRAIN:
+            marks, reported_s = self._marks, now_s + self.timeout_s * _REPORT_DELAY
+            if not marks or reported_s - marks[-1][0] >= self.timeout_s * _MARK_SPACING:
                 marks.append((reported_s, sent_s))
-                while len(marks) > 1 and marks[1][0] < now_s - self.timeout_s * _REPORT:
+                while len(marks) > 1 and marks[1][0] < now_s - self.timeout_s * _REPORT_DELAY:
                     del marks[0]
             if not self.reliers:
                 self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)
@@ -103,12 +103,12 @@ class Deadline:
 
     def is_confirmed(self, now_s: float) -> bool:
         """Return whether the leader has confirmed the session recently enough to start relying on it."""
-        return now_s - self._confirmed_s <= self.timeout_s * _FRESH
+        return now_s - self._confirmed_s <= self.timeout_s * _CONFIRMED_AGE_MAX
 
     def rely(self, now_s: float) -> None:
         """Add a user that relies on the session. If the last write is old, the first probe gets time to return."""
         if not self.reliers:
-            self._presumed_s = min(self._heard_s, now_s - self.timeout_s * _STALE)
+            self._presumed_s = min(self._heard_s, now_s - self.timeout_s * _PRESUMED_AGE)
         self.reliers += 1
         self._update()
 

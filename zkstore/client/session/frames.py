@@ -41,7 +41,7 @@ class Heartbeat(NamedTuple):
 
     def too_silent(self) -> str:
         """Return the message for a connection that is dropped because it was silent."""
-        return f"nothing was heard from it for {self.silence_s_max:.1f} s"
+        return f"the server was silent for {self.silence_s_max:.1f} s"
 
 
 def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
@@ -57,7 +57,9 @@ def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
 
 def refused_identity() -> AuthFailedError:
     """Return the error for a rejected auth packet. A wrong digest password does not cause such a rejection."""
-    return AuthFailedError(reason="the server does not take this kind of log-in; the usual schemes are digest and sasl")
+    return AuthFailedError(
+        reason="the server does not support this authentication scheme; the usual schemes are digest and sasl"
+    )
 
 
 class Reply:

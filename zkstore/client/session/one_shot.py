@@ -160,7 +160,7 @@ class OneShotSession:
             elif header.xid == xid:
                 return header, answer
             elif header.xid > xid and header.xid not in (XID_PING, XID_NOTIFICATION):
-                raise ProtocolError(f"an answer to request {header.xid}, which is not the next one")
+                raise ProtocolError(f"a reply to request {header.xid}, which is not the next one")
             # Anything else is skipped, such as the reply to an interrupted request.
 
     async def _receive(self) -> list[bytes]:
@@ -189,16 +189,16 @@ def open_session(
 
     `read_only` accepts a server without a quorum, but only as a last resort, because its data may be stale.
     """
-    at_once_s = min(AT_ONCE_S_MAX, timeout_ms / 1000)
-    servers = _look_up(addresses, at_once_s / 2)
+    budget_s = min(AT_ONCE_S_MAX, timeout_ms / 1000)
+    servers = _look_up(addresses, budget_s / 2)
     random.shuffle(servers)
-    for takes_less, (address, place) in product((False, True) if read_only else (False,), servers):
+    for accepts_read_only, (address, place) in product((False, True) if read_only else (False,), servers):
         stream: socket.socket | None = None
         try:
-            stream = _dial(place, at_once_s / len(servers))
+            stream = _dial(place, budget_s / len(servers))
             connection = SocketConnection(stream)
-            asked = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), takes_less)
-            response, frames = finish(shake_hands(connection, asked))
+            request = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), accepts_read_only)
+            response, frames = finish(shake_hands(connection, request))
             if response.timeout_ms > 0:
                 session = OneShotSession(connection, address, response.timeout_ms, frames)
                 finish(session.introduce(identities))
@@ -212,8 +212,8 @@ def open_session(
     return None
 
 
-def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Address, _Endpoint]]:
-    """Resolve the addresses, and return the servers that were found within `patience_s`."""
+def _look_up(addresses: Sequence[Address], timeout_s: float) -> list[tuple[Address, _Endpoint]]:
+    """Resolve the addresses, and return the servers that were found within `timeout_s`."""
     found: list[tuple[Address, _Endpoint]] = []
 
     def look_up(address: Address) -> None:
@@ -223,7 +223,7 @@ def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Addr
 
     # Use threads, because getaddrinfo has no timeout.
     threads = [Thread(target=look_up, args=(address,), daemon=True) for address in addresses]
-    until_s = monotonic() + patience_s
+    until_s = monotonic() + timeout_s
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -231,11 +231,11 @@ def _look_up(addresses: Sequence[Address], patience_s: float) -> list[tuple[Addr
     return list(found)
 
 
-def _dial(place: _Endpoint, patience_s: float) -> socket.socket:
-    """Connect a socket on which every operation times out after `patience_s`. Raises OSError."""
+def _dial(place: _Endpoint, timeout_s: float) -> socket.socket:
+    """Connect a socket on which every operation times out after `timeout_s`. Raises OSError."""
     stream = socket.socket(place[0], socket.SOCK_STREAM)
     try:
-        stream.settimeout(patience_s)
+        stream.settimeout(timeout_s)
         stream.connect(place[1])
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     except OSError:

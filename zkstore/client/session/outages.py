@@ -57,7 +57,7 @@ class OutageLog:
             logging.DEBUG if self._warned_s is None else logging.INFO,
             "connected to %s%s after %.1f s; %s %s",
             server,
-            ", which only reads," if is_read_only else "",
+            " (read-only)" if is_read_only else "",
             after_s,
             "opened the new session" if is_new else "resumed session",
             hex_text(session_id),

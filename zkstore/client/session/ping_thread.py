@@ -27,7 +27,7 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import PathWatchRequest, RequestHeader
 
 _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
-_OWN_ANSWER: Final = jute.int32(_XID)
+_OWN_REPLY_PREFIX: Final = jute.int32(_XID)
 _READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", False).encode())
 _WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + PROBE_BODY)
 _LOOK_S: Final = 0.02
@@ -62,7 +62,7 @@ class PingThread:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._take_requests, session, requests, group.cancel_scope.cancel)
                 group.start_soon(self._serve, dial, address, requests, answers)
-                await _pass_on(answers, session)
+                await _relay(answers, session)
                 group.cancel_scope.cancel()
         finally:
             await session.aclose()
@@ -90,7 +90,7 @@ class PingThread:
             return
         try:
             async with anyio.create_task_group() as group:
-                group.start_soon(_pass_on, requests, server)
+                group.start_soon(_relay, requests, server)
                 group.start_soon(self._keep_alive, requests)
                 try:
                     while True:
@@ -116,7 +116,7 @@ class PingThread:
             await anyio.sleep(life.deadline.timeout_s * PROBE / 4)
 
     def _take_own(self, frame: bytes) -> bool:
-        if self._asked is None or self.life is None or not frame.startswith(_OWN_ANSWER):
+        if self._asked is None or self.life is None or not frame.startswith(_OWN_REPLY_PREFIX):
             return False
         (sent_s, request), self._asked = self._asked, None
         deadline, now_s = self.life.deadline, self.life.now()
@@ -130,7 +130,7 @@ class PingThread:
         return True
 
 
-async def _pass_on(channel: loops.Mailbox[bytes], connection: ServerConnection) -> None:
+async def _relay(channel: loops.Mailbox[bytes], connection: ServerConnection) -> None:
     with suppress(ConnectionLossError):
         async for data in channel:
             if data:

@@ -22,12 +22,12 @@ Ask = Callable[[bytes], Awaitable[bytes | None]]
 """Sends a SASL token and returns the server's token."""
 
 _XID: Final = 0  # No ordinary request uses this xid.
-_NOT_OFFERED: Final = "the server offers no such log-in by SASL; is the scheme digest meant?"
+_NOT_OFFERED: Final = "the server does not offer this SASL mechanism; did you mean the scheme digest?"
 
 
 def refusal() -> AuthFailedError:
     """Return the error for a token that the server has rejected. The server gives no reason."""
-    return AuthFailedError(reason="the server refuses the log-in by SASL; check the user and the password or ticket")
+    return AuthFailedError(reason="the server rejected the SASL login; check the user and the password or ticket")
 
 
 async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
@@ -38,12 +38,12 @@ async def log_in(credential: bytes | None, ask: Ask, host: str) -> None:
     """
     given = (credential or b"").decode("utf-8", "replace")
     if not given or ("/" in given and ":" not in given):
-        await _show_ticket(given or f"zookeeper@{host}", ask)
+        await _log_in_gssapi(given or f"zookeeper@{host}", ask)
     else:
-        await _say_password(given, ask)
+        await _log_in_digest(given, ask)
 
 
-async def _say_password(given: str, ask: Ask) -> None:
+async def _log_in_digest(given: str, ask: Ask) -> None:
     import secrets  # Imported here, because most clients never need these.
 
     from zkstore.wire import digest_md5
@@ -57,7 +57,7 @@ async def _say_password(given: str, ask: Ask) -> None:
         raise AuthFailedError(reason="the server has not proved that it knows the password")
 
 
-async def _show_ticket(server: str, ask: Ask) -> None:
+async def _log_in_gssapi(server: str, ask: Ask) -> None:
     from zkstore import gssapi
 
     async def asked(token: bytes) -> bytes:
@@ -67,11 +67,11 @@ async def _show_ticket(server: str, ask: Ask) -> None:
         return answer
 
     try:
-        context = await _aside(lambda: gssapi.InitiatingContext(gssapi.own_tickets(), server))
-        token = await _aside(lambda: context.step(b""))
+        context = await _run_in_thread(lambda: gssapi.InitiatingContext(gssapi.own_tickets(), server))
+        token = await _run_in_thread(lambda: context.step(b""))
         while not context.is_complete:
             answer = await asked(token)
-            token = await _aside(partial(context.step, answer))
+            token = await _run_in_thread(partial(context.step, answer))
         offered = context.unwrap(await asked(token))
         if not offered or not offered[0] & gssapi.UNGUARDED[0]:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
@@ -80,7 +80,7 @@ async def _show_ticket(server: str, ask: Ask) -> None:
         raise TicketError(f"no log-in by Kerberos at {server}: {error}") from None
 
 
-async def _aside(work: Callable[[], _Result]) -> _Result:
+async def _run_in_thread(work: Callable[[], _Result]) -> _Result:
     """Run a call that may wait for the KDC in a thread. Without an event loop, as in a one-shot command, call it."""
     if "anyio" not in sys.modules:
         return work()

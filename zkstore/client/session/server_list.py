@@ -23,13 +23,13 @@ from zkstore.errors import ConnectionLossError
 
 NO_ANSWER: Final = "no answer"
 
-_FRESH_S: Final = 1.0
+_DNS_CACHE_S: Final = 1.0
 """A name is resolved again after this long, because a restarted server may get another address."""
 _LOOK_UP_S: Final = 0.5
 """How long the session waits for DNS before it continues with the addresses that it knows."""
 _DIAL_S: Final = 1.0
 """The connect timeout for one of a name's several addresses. It is short, because IPv6 is often unreachable."""
-_TROUBLES_MAX: Final = 7
+_FAILURES_SHOWN_MAX: Final = 7
 
 
 class KnownServer(NamedTuple):
@@ -49,8 +49,8 @@ class _Name:
         self.address = address
         self.servers = [] if is_looked_up else [KnownServer(address)]
         self.fresh_until_s = float("-inf") if is_looked_up else float("inf")
-        self.asked_s: float | None = None  # when the look-up in progress began
-        self.trouble = "the name service has not answered yet"
+        self.look_up_began_s: float | None = None  # when the look-up in progress began
+        self.failure = "DNS has not answered yet"
 
 
 class ServerList:
@@ -72,8 +72,8 @@ class ServerList:
         rng.shuffle(self._names)
         self._turns = 0
         self._last_turns: dict[KnownServer, int] = {}
-        self._troubles: dict[KnownServer, str] = {}
-        self._silences = 0  # consecutive attempts that got no response
+        self._failures: dict[KnownServer, str] = {}
+        self._timeouts = 0  # consecutive attempts that got no response
         self._looked_up: Latch | None = None
 
     def __len__(self) -> int:
@@ -94,10 +94,10 @@ class ServerList:
     async def _look_up_all(self) -> None:
         now = self._loop.now
         for name in self._names:
-            if name.asked_s is None and now() >= name.fresh_until_s:
-                name.asked_s = now()
+            if name.look_up_began_s is None and now() >= name.fresh_until_s:
+                name.look_up_began_s = now()
                 self._spawn(partial(self._look_up, name))
-        while asked := [name.asked_s for name in self._names if name.asked_s is not None]:
+        while asked := [name.look_up_began_s for name in self._names if name.look_up_began_s is not None]:
             is_any_known = any(name.servers for name in self._names)
             wait_s = max(asked) + _LOOK_UP_S - now() if is_any_known else _LOOK_UP_S
             if wait_s < 0.001:
@@ -109,17 +109,17 @@ class ServerList:
         try:
             ips = await connection.look_up(name.address)
         except OSError as error:
-            name.trouble = connection.plain_reason(error)
+            name.failure = connection.plain_reason(error)
             if error.errno != socket.EAI_AGAIN:  # While DNS is down, the old addresses are the best guess.
                 name.servers = []
         else:
             name.servers = [KnownServer(name.address, ip) for ip in self._rng.sample(ips, len(ips))]
-        name.asked_s, name.fresh_until_s = None, self._loop.now() + _FRESH_S
+        name.look_up_began_s, name.fresh_until_s = None, self._loop.now() + _DNS_CACHE_S
         release(self._looked_up)
 
     def patience_s(self, whole_s: float, patience_s_max: float) -> float:
         """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
-        return min(patience_s_max, whole_s / len(self) * 2.0 ** min(self._silences // len(self), 10))
+        return min(patience_s_max, whole_s / len(self) * 2.0 ** min(self._timeouts // len(self), 10))
 
     def dialler_of(self, server: KnownServer) -> StreamDialler:
         """Return a `dial` function for exactly this server. Any thread may call that function."""
@@ -128,7 +128,7 @@ class ServerList:
         dial_ip: Callable[..., Awaitable[Any]] = self._dial
         has_others = any(name.address == server.address and len(name.servers) > 1 for name in self._names)
         # By the second attempt the other addresses have been tried, so it may take longer.
-        limit_s = _DIAL_S if has_others and server not in self._troubles else None
+        limit_s = _DIAL_S if has_others and server not in self._failures else None
 
         async def dial(address: Address) -> Any:
             with anyio.move_on_after(limit_s):
@@ -138,29 +138,29 @@ class ServerList:
         return dial
 
     def note_attempt(self, server: KnownServer) -> None:
-        self._troubles.setdefault(server, NO_ANSWER)
+        self._failures.setdefault(server, NO_ANSWER)
 
-    def note_failure(self, server: KnownServer, trouble: str) -> None:
-        self._troubles[server] = trouble
-        self._silences = self._silences + 1 if trouble == NO_ANSWER else 0
+    def note_failure(self, server: KnownServer, failure: str) -> None:
+        self._failures[server] = failure
+        self._timeouts = self._timeouts + 1 if failure == NO_ANSWER else 0
 
     def note_connected(self) -> None:
-        self._troubles.clear()
-        self._silences = 0
+        self._failures.clear()
+        self._timeouts = 0
 
     def troubles(self) -> str:
         """Return a message that says what went wrong with each server since the last connection."""
         lines = []
         for name in sorted(self._names, key=lambda name: name.address):
-            tried = {each: self._troubles[each] for each in name.servers if each in self._troubles}
+            tried = {each: self._failures[each] for each in name.servers if each in self._failures}
             if not name.servers:
-                lines.append(f"{name.address}: {name.trouble}")
+                lines.append(f"{name.address}: {name.failure}")
             elif len(tried) == len(name.servers) and len(set(tried.values())) == 1:
                 lines.append(f"{name.address}: {tried.popitem()[1]}")
             else:
-                lines += sorted(f"{each}: {trouble}" for each, trouble in tried.items())
-        if len(lines) > _TROUBLES_MAX:
-            lines[_TROUBLES_MAX:] = [f"and {len(lines) - _TROUBLES_MAX} more"]
+                lines += sorted(f"{each}: {failure}" for each, failure in tried.items())
+        if len(lines) > _FAILURES_SHOWN_MAX:
+            lines[_FAILURES_SHOWN_MAX:] = [f"and {len(lines) - _FAILURES_SHOWN_MAX} more"]
         return "; ".join(lines)
 
 
@@ -171,8 +171,8 @@ class ServerList:
 _PAUSE_S_MIN: Final = 0.1
 _PAUSE_S_MAX: Final = 60.0
 _ANSWER_S_MAX: Final = 1.0
-_QUESTION: Final = b"isro"
-_ANSWER: Final = b"rw"
+_ISRO: Final = b"isro"
+_WRITABLE: Final = b"rw"
 
 
 async def find_writable(servers: ServerList) -> KnownServer:
@@ -191,9 +191,9 @@ async def _takes_writes(address: Address, dial: StreamDialler) -> bool:
     with anyio.move_on_after(_ANSWER_S_MAX), suppress(OSError, ConnectionLossError):
         connection = ServerConnection(await dial(address))
         try:
-            await connection.send(_QUESTION)
-            while len(answer) < len(_ANSWER):
+            await connection.send(_ISRO)
+            while len(answer) < len(_WRITABLE):
                 answer += await connection.receive_bytes()
         finally:
             await connection.aclose()
-    return answer.startswith(_ANSWER)
+    return answer.startswith(_WRITABLE)

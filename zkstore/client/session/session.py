@@ -92,7 +92,7 @@ _EARLY_S: Final = 1e-6
 _IDLE_S: Final = float("inf")
 _FOREVER_MS: Final = 1e15
 _LONG_AGO_S: Final = float("-inf")
-_LOOK_RELIED_ON_S: Final = 0.1
+_DEADLINE_POLL_S: Final = 0.1
 """How often the deadline is checked while it is relied on, because a loop's timers stop while the machine sleeps.
 
 Other sessions check with their next ping: a thousand threads that woke this often would starve each other of the GIL.
@@ -108,7 +108,7 @@ _MULTI: Final = int(Opcode.MULTI)
 _REQUEST_HEAD: Final = struct.Struct(">iii")
 _REPLY_HEAD: Final = struct.Struct(">iqi")
 
-_LATER_OPCODES: Final = frozenset(
+_NEWER_OPCODES: Final = frozenset(
     {
         Opcode.CREATE2,
         Opcode.CREATE_CONTAINER,
@@ -216,7 +216,7 @@ class Session:
         # If False, opening does not wait for a connection, and requests wait only for a limited time.
         self.waits = waits
         self._connect_timeout_ms = 0.0
-        self._loss = "no server was tried yet"  # why the last connection or session ended
+        self._loss_reason = "no server was tried yet"  # why the last connection or session ended
         self._is_moving = False  # The client itself has disconnected, in order to reconnect or switch servers.
         self._was_behind = False
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
@@ -224,7 +224,7 @@ class Session:
         self._has_leases = self._is_closing = False
         self._has_ping_thread = has_ping_thread
         self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
-        self._asked_timeout_ms = timeout_ms
+        self._requested_timeout_ms = timeout_ms
         self._identities = list(identities)
         self._read_only = read_only
         self._dial = dial
@@ -234,10 +234,10 @@ class Session:
         self._seen_writable = False
         # the handshake for an abandoned session that a server may still have
         self._abandoned: ConnectRequest | None = None
-        self._visited: KnownServer | None = None  # the server of the last connection
+        self._last_server: KnownServer | None = None  # the server of the last connection
         self._next: KnownServer | None = None  # a server to try next, out of turn
-        self._untried = _LATER_OPCODES  # the newer opcodes that were not yet used on this connection
-        self._lacking: set[tuple[KnownServer | None, int]] = set()
+        self._untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
+        self._unsupported: set[tuple[KnownServer | None, int]] = set()
         self._xid = 0
         self._waiting: dict[_Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
         self._sent: deque[_Call] = deque()
@@ -245,11 +245,11 @@ class Session:
         self._pings: list[float] = []  # the send times of the pings in flight
         self._is_ping_due = False
         self._probe: _Call | None = None
-        self._probed_s = self._sent_s = self._received_s = self._look_s = 0.0
+        self._probed_s = self._sent_s = self._received_s = self._wake_at_s = 0.0
         self._lost_s = _LONG_AGO_S  # when the last connection ended
         self._sender: Latch | None = None
         self._timer: Latch | None = None
-        self._visit_scope: anyio.CancelScope | None = None
+        self._connection_scope: anyio.CancelScope | None = None
         self._ended: _Failure | None = None
         self._tasks: list[Task] = []
         self._listeners: list[Any] = []  # the sending ends of the channels from `states`
@@ -275,7 +275,7 @@ class Session:
         self._log = OutageLog(self._loop.now)
         self._pid, self.is_started, self._opened_s = os.getpid(), True, self._loop.now()
         self.spawn(self._run)
-        self.spawn(self._keep_time)
+        self.spawn(self._run_timers)
 
     @property
     def has_ended(self) -> bool:
@@ -285,7 +285,7 @@ class Session:
     @property
     def failure(self) -> str:
         """Why no server could be reached since the last connection, or else why that connection ended."""
-        return (self.is_started and self.server is None and self._servers.troubles()) or self._loss
+        return (self.is_started and self.server is None and self._servers.troubles()) or self._loss_reason
 
     @property
     def is_closed(self) -> bool:
@@ -314,7 +314,7 @@ class Session:
             raise RuntimeError("this client was opened before a fork and belongs to the parent; call connect() again")
         if not self._loop.is_current():
             raise RuntimeError(
-                "this client belongs to another event loop; from a thread ask by trio.from_thread.run or "
+                "this client belongs to another event loop; from a thread use trio.from_thread.run or "
                 "asyncio.run_coroutine_threadsafe, or use connect_blocking()"
             )
 
@@ -352,7 +352,7 @@ class Session:
         `connections`, pins the request to that connection, and `life` pins it to that session. Raises
         ConnectionLossError, SessionLostError or AuthFailedError if there will be no reply.
         """
-        call = self._stand_in_line(opcode, body, on_reply, life)
+        call = self._enqueue(opcode, body, on_reply, life)
         call.connection = connection
         try:
             await call.done
@@ -366,7 +366,7 @@ class Session:
     async def request_all(
         self, requests: Sequence[PlannedRequest], *, connection: int | None = None, life: Lifetime | None = None
     ) -> list[Reply]:
-        calls = [self._stand_in_line(opcode, body, on_reply, life) for opcode, body, on_reply in requests]
+        calls = [self._enqueue(opcode, body, on_reply, life) for opcode, body, on_reply in requests]
         for call in calls:
             call.connection = connection
         try:
@@ -380,7 +380,7 @@ class Session:
                 raise call.failure()
         return [call.reply for call in calls]
 
-    def _stand_in_line(
+    def _enqueue(
         self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None, life: Lifetime | None
     ) -> _Call:
         if self._ended is not None:
@@ -472,7 +472,7 @@ class Session:
             sender = receiver = Mailbox[SessionState]()  # type: ignore[assignment]
         sender.send_nowait(self.state)
         if self._ended is None:
-            self._listeners = [*filter(_is_heard, self._listeners), sender]
+            self._listeners = [*filter(_has_receiver, self._listeners), sender]
         else:
             sender.close()
         return receiver
@@ -560,7 +560,7 @@ class Session:
             call.fail(failure)
         self._waiting.clear()
         self.watches.fail(SessionLostError(str(failure())))
-        self._enter(state)
+        self._set_state(state)
         if self.life is not None:
             self.life.end(failure)
 
@@ -584,15 +584,15 @@ class Session:
         if may_live and self._seen_writable:
             self._abandoned = self._connect_request()
         self._seen_writable = False
-        self._hang_up(str(failure()))
+        self._disconnect(str(failure()))
         self._end_life(SessionState.EXPIRED, failure)
 
-    def _hang_up(self, why: str) -> None:
+    def _disconnect(self, why: str) -> None:
         """Disconnect from the server. Nothing more is sent to it or accepted from it."""
-        self._loss = why
+        self._loss_reason = why
         self._note_no_server()
-        if self._visit_scope is not None:
-            self._visit_scope.cancel()
+        if self._connection_scope is not None:
+            self._connection_scope.cancel()
 
     def _note_no_server(self) -> None:
         if self.server is not None:
@@ -610,21 +610,21 @@ class Session:
 
     def look_again(self) -> None:
         """Wake `_run_timers` if a change has made something due earlier than it planned."""
-        if self.life is not None and self._loop.now() + self._wait_s() < self._look_s - _LOOK_RELIED_ON_S:
+        if self.life is not None and self._loop.now() + self._wait_s() < self._wake_at_s - _DEADLINE_POLL_S:
             release(self._timer)
 
-    async def _keep_time(self) -> None:
+    async def _run_timers(self) -> None:
         loop = self._loop
         while True:
             self.heed_deadline()
             server = self.server
-            for at_s, act in self._plans():
+            for at_s, act in self._timers():
                 if at_s <= loop.now() + _EARLY_S and self.server is server:
                     act()
             wait_s, self._timer = self._wait_s(), loop.latch()
-            self._look_s = loop.now() + wait_s
+            self._wake_at_s = loop.now() + wait_s
             await loop.wait(self._timer, wait_s)
-            self._note_lateness(loop.now() - self._look_s)
+            self._note_lateness(loop.now() - self._wake_at_s)
 
     def _note_lateness(self, late_s: float) -> None:
         if self._renews is not None or self._has_ping_thread:  # Our own stall does not count as the server's silence.
@@ -640,14 +640,14 @@ class Session:
 
     def _wait_s(self) -> float:
         now_s, life = self._loop.now(), self.life
-        times = [at_s for at_s, _ in self._plans()]
+        times = [at_s for at_s, _ in self._timers()]
         if self._renews is not None and life is not None and life.failure is None:
             times.append(life.deadline.at_s)
             if life.deadline.reliers:
-                times.append(now_s + _LOOK_RELIED_ON_S)
+                times.append(now_s + _DEADLINE_POLL_S)
         return max(_EARLY_S, min(times, default=now_s + _IDLE_S) - now_s)
 
-    def _plans(self) -> list[tuple[float, Callable[[], None]]]:
+    def _timers(self) -> list[tuple[float, Callable[[], None]]]:
         """Return the pending timers as (time, action) pairs."""
         if self.server is None or self.life is None:
             if self.waits or not self._waiting:
@@ -655,19 +655,21 @@ class Session:
             return [(self._overdue_s(next(iter(self._waiting))), self._fail_overdue)]
         heartbeat, deadline = Heartbeat.of(self.timeout_ms), self.life.deadline
         probe_s = deadline.timeout_s * PROBE
-        plans: list[tuple[float, Callable[[], None]]] = [
-            (self._received_s + heartbeat.silence_s_max, lambda: self._hang_up(heartbeat.too_silent()))
+        timers: list[tuple[float, Callable[[], None]]] = [
+            (self._received_s + heartbeat.silence_s_max, lambda: self._disconnect(heartbeat.too_silent()))
         ]
         if deadline.reliers and self.state is SessionState.CONNECTED:
             if self._probe is None or self._probe.done.done():
-                plans.append((max(deadline.written_s, self._probed_s) + probe_s, self._send_probe))
+                timers.append((max(deadline.written_s, self._probed_s) + probe_s, self._send_probe))
             else:  # The probe is still unanswered. Switching servers in time may save the session.
                 leave_s = max(self._probed_s + probe_s, deadline.at_s - 2.5 * probe_s)
-                plans.append((leave_s, lambda: self._hang_up("it did not get a write through to the leader in time")))
+                timers.append(
+                    (leave_s, lambda: self._disconnect("it did not get a write through to the leader in time"))
+                )
         # With recipes, ping more often, so that a new lock starts with most of the timeout left.
         ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_leases else heartbeat.ping_s
-        plans.append((self._sent_s + ping_s, self._send_ping))
-        return plans
+        timers.append((self._sent_s + ping_s, self._send_ping))
+        return timers
 
     def _overdue_s(self, call: _Call) -> float:
         return max(call.since_s, self._lost_s) + self._connect_timeout_ms / 1000
@@ -688,7 +690,7 @@ class Session:
             self.look_again()
 
         self._probed_s = self._loop.now()
-        self._probe = self._stand_in_line(Opcode.MULTI, PROBE_BODY, note_answer, None)
+        self._probe = self._enqueue(Opcode.MULTI, PROBE_BODY, note_answer, None)
 
     # --- connecting -------------------------------------------------------------------------------
 
@@ -700,7 +702,7 @@ class Session:
                 wanted, self._next = self._next, None
                 server = await self._servers.choose(wanted)
                 since = now()
-                connected = server is not None and await self._visit(server)
+                connected = server is not None and await self._use_server(server)
                 failures = 0 if connected and now() - since >= STEADY_S else failures + 1
                 if not connected and failures >= len(self._servers) and not self._is_opening:
                     self._log.not_connected(self.failure)
@@ -724,7 +726,7 @@ class Session:
             longest = min(longest, self.life.deadline.timeout_s * MARGIN)  # A long pause could cost the session.
         return self._rng.uniform(longest / 2, longest)
 
-    def _patience_s(self) -> float:
+    def _handshake_timeout_s(self) -> float:
         """Return how long one server may take to grant the session, so that the others are tried in time."""
         timeout_s, life = self.timeout_ms / 1000, self.life
         if life is None:
@@ -733,7 +735,7 @@ class Session:
             return self._servers.patience_s(timeout_s, timeout_s)
         return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
 
-    async def _visit(self, server: KnownServer) -> bool:
+    async def _use_server(self, server: KnownServer) -> bool:
         """Connect to one server and use it until it is lost. Returns False, and sets `failure`, if that fails."""
         connection: ServerConnection | None = None
         connections, address, dial = self.connections, server.address, self._servers.dialler_of(server)
@@ -742,10 +744,10 @@ class Session:
             from zkstore.client.session.ping_thread import PingThread
 
             relay = PingThread()
-        trouble = NO_ANSWER
+        reason = NO_ANSWER
         self._servers.note_attempt(server)
         try:
-            with anyio.move_on_after(self._patience_s()) as self._visit_scope:
+            with anyio.move_on_after(self._handshake_timeout_s()) as self._connection_scope:
                 await self._close_abandoned(dial, address)
                 stream = await (dial(address) if relay is None else relay.open(dial, address))
                 connection = ServerConnection(stream)
@@ -758,30 +760,30 @@ class Session:
                 if response.timeout_ms > 0:
                     rest += await sasl_login.log_in_first(connection, self._identities, address.host)
                 self.heed_deadline()
-                if self._visit_scope.cancel_called or self._ended is not None:
+                if self._connection_scope.cancel_called or self._ended is not None:
                     return False
                 self._servers.note_connected()
                 if response.timeout_ms <= 0:
                     self._next = server
                     self._expire("has expired", may_live=False)
                     return True
-                self._visit_scope.deadline = float("inf")
-                self._note_session(server, response, sent_s)
+                self._connection_scope.deadline = float("inf")
+                self._on_connected(server, response, sent_s)
                 if relay is not None:
                     relay.life = self.life
                 await self._converse(connection, rest)
         except AuthFailedError as error:
             self._give_up(SessionState.AUTH_FAILED, partial(copy, error))
         except (OSError, ConnectionLossError, ProtocolError) as error:
-            trouble = connection_.plain_reason((relay and relay.error) or error)
-            if trouble == connection_.HUNG_UP:
-                trouble += ", as one does that has no quorum, is behind, expects TLS or is full"
+            reason = connection_.plain_reason((relay and relay.error) or error)
+            if reason == connection_.HUNG_UP:
+                reason += "; it may have no quorum, be behind, expect TLS or be full"
         finally:
-            self._visit_scope = None
+            self._connection_scope = None
             if connection is not None:
                 await connection.aclose()
         if self.connections == connections:
-            self._servers.note_failure(server, trouble)
+            self._servers.note_failure(server, reason)
         return self.connections > connections
 
     async def _end_if_behind(self, dial: StreamDialler, address: Address) -> None:
@@ -828,16 +830,16 @@ class Session:
         known = self.session_id if self._seen_writable else 0
         password = self._password if self._seen_writable else bytes(PASSWORD_BYTES)
         zxid = self.last_zxid if seen_zxid is None else seen_zxid
-        return ConnectRequest(0, zxid, self._asked_timeout_ms, known, password, self._read_only)
+        return ConnectRequest(0, zxid, self._requested_timeout_ms, known, password, self._read_only)
 
-    def _note_session(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> None:
+    def _on_connected(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> None:
         life, timeout_s = self.life, response.timeout_ms / 1000
         self.server, self.timeout_ms, self.session_id = server.address, response.timeout_ms, response.session_id
-        self._visited, self._is_moving, self._was_behind = server, False, False
+        self._last_server, self._is_moving, self._was_behind = server, False, False
         self.connections += 1
         self._password = response.password or b""
         self._seen_writable = self._seen_writable or not response.read_only
-        self._untried, self._pings, self._is_ping_due = _LATER_OPCODES, [], False
+        self._untried, self._pings, self._is_ping_due = _NEWER_OPCODES, [], False
         self._sent_s = self._received_s = self._loop.now()
         self._probed_s = self._sent_s if self._probe in self._waiting else float("-inf")
         if life is not None and life.failure is None and life.session_id == self.session_id:
@@ -849,7 +851,7 @@ class Session:
         self._log.connected(
             server, self.session_id, is_new=self.life is not life, is_read_only=bool(response.read_only)
         )
-        self._enter(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
+        self._set_state(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
         release(self._timer)
 
     async def _converse(self, connection: ServerConnection, frames: list[bytes]) -> None:
@@ -860,10 +862,10 @@ class Session:
             helpers.append(self.spawn(self._look_for_writable))
         try:
             while True:
-                self._take_all(frames)
+                self._handle_frames(frames)
                 frames = await connection.receive()
         except (ConnectionLossError, ProtocolError) as error:
-            self._loss = str(error)
+            self._loss_reason = str(error)
         except anyio.get_cancelled_exc_class():
             # The loop is shutting down and cancels all its tasks, so no other task can close the session.
             is_loop_ending = self.server is not None and self._ended is None
@@ -873,13 +875,13 @@ class Session:
                     await _close_on(connection)
             raise
         finally:
-            lost = f"lost the connection to {server}: {self._loss}"
+            lost = f"lost the connection to {server}: {self._loss_reason}"
             self._fail_sent(lambda call: partial(loss_of, call.frame, lost))
             self._note_no_server()
             if self.state.is_connected:
                 if not self._is_moving and not self._is_closing and not is_loop_ending:
                     self._log.lost_connection(lost, self.session_id)
-                self._enter(SessionState.SUSPENDED)
+                self._set_state(SessionState.SUSPENDED)
             for helper in helpers:
                 helper.cancel()
             for helper in helpers:
@@ -887,11 +889,11 @@ class Session:
 
     async def _look_for_writable(self) -> None:
         better = await find_writable(self._servers)
-        self._move(better, f"{better} takes writes, too")
+        self._move(better, f"{better} accepts writes")
 
     def _move(self, server: KnownServer | None, why: str) -> None:
         self._next, self._is_moving = server, True
-        self._hang_up(why)
+        self._disconnect(why)
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -901,12 +903,12 @@ class Session:
             while True:
                 if data:
                     await connection.send(data)
-                data = self._take_waiting() if self._waiting or self._is_ping_due else b""
+                data = self._dequeue_frames() if self._waiting or self._is_ping_due else b""
                 if not data:
                     self._sender = latch = self._loop.latch()
                     await latch
         except ConnectionLossError as error:
-            self._hang_up(str(error))
+            self._disconnect(str(error))
 
     def _preamble(self) -> bytes:
         """Return the frames that a new connection sends before any request: the client's identities and watches."""
@@ -921,7 +923,7 @@ class Session:
             frames.append(jute.buffer(RequestHeader(XID_SET_WATCHES, opcode).encode() + body))
         return b"".join(frames)
 
-    def _take_waiting(self) -> bytes:
+    def _dequeue_frames(self) -> bytes:
         """Move the requests that can be sent now from the queue to those in flight, and return their frames."""
         self.heed_deadline()
         if self.server is None:
@@ -930,10 +932,10 @@ class Session:
         calls, self._waiting = iter(self._waiting), {}
         for call in calls:
             if call.connection is not None and call.connection != self.connections:
-                call.fail(lambda: ConnectionLossError("the connection was lost in the middle of a log-in"))
+                call.fail(lambda: ConnectionLossError("the connection was lost in the middle of a login"))
             elif call.life is not None and call.life.failure is not None:
                 call.fail(call.life.failure)
-            elif call.opcode in untried and (self._visited, call.opcode) in self._lacking:
+            elif call.opcode in untried and (self._last_server, call.opcode) in self._unsupported:
                 call.answer(_UNIMPLEMENTED, Reader(b""))
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
                 self._waiting = dict.fromkeys((call, *calls))
@@ -953,33 +955,33 @@ class Session:
 
     # --- receiving --------------------------------------------------------------------------------
 
-    def _take_all(self, frames: list[bytes]) -> None:
+    def _handle_frames(self, frames: list[bytes]) -> None:
         """Process frames from the server: watch events, and replies to the oldest requests in flight."""
         self.heed_deadline()  # Check first, because no reply may revive a session that is past its deadline.
         now_s = self._received_s = self._loop.now()
-        sent, asked_s, written_s = self._sent, None, None
+        sent, answered_sent_s, written_s = self._sent, None, None
         for frame in frames:
             if self.server is None or self._ended is not None:
                 return
             if len(frame) < _REPLY_HEAD.size:
-                raise ProtocolError(f"an answer of {len(frame)} bytes, which is too short for its header")
+                raise ProtocolError(f"a reply of {len(frame)} bytes, which is too short for its header")
             xid, zxid, code = _REPLY_HEAD.unpack_from(frame)
             body = Reader(frame, _REPLY_HEAD.size)
             if xid == XID_PING:
-                asked_s = self._pings.pop(0) if self._pings else asked_s
+                answered_sent_s = self._pings.pop(0) if self._pings else answered_sent_s
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
-                self._take_special(xid, zxid, code, body)
+                self._handle_special_xid(xid, zxid, code, body)
             elif xid == XID_MIRROR:
                 if (follower := self.followers.get(body.int32())) is not None:
                     follower.take(zxid, frame[_REPLY_HEAD.size :])
             elif not sent or sent[0].xid != xid:
-                raise ProtocolError(f"an answer to request {xid}, which is not the next one")
+                raise ProtocolError(f"a reply to request {xid}, which is not the next one")
             else:
                 if zxid > 0:
                     self.last_zxid = zxid
                 call = sent.popleft()
                 if code not in OF_NO_SESSION:
-                    asked_s = call.sent_s
+                    answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
                     written_s = call.sent_s
                 if call.opcode in self._untried:
@@ -991,19 +993,19 @@ class Session:
             if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:
                 self._log.went_back(self._former_zxid, self.last_zxid)
             self._former_zxid = 0
-        if self.life is not None and asked_s is not None:
-            self.life.deadline.note_answer(asked_s, now_s)
+        if self.life is not None and answered_sent_s is not None:
+            self.life.deadline.note_answer(answered_sent_s, now_s)
             if written_s is not None:
                 self.life.deadline.note_commit(written_s, now_s)
 
     def _note_tried(self, opcode: int, code: int) -> None:
         if code == _UNIMPLEMENTED:
-            self._lacking.add((self._visited, opcode))
-            self._move(self._visited, f"it does not know the request {Opcode(opcode).name}")
+            self._unsupported.add((self._last_server, opcode))
+            self._move(self._last_server, f"it does not know the request {Opcode(opcode).name}")
         else:
             self._untried = self._untried - {opcode}
 
-    def _take_special(self, xid: int, zxid: int, code: int, body: Reader) -> None:
+    def _handle_special_xid(self, xid: int, zxid: int, code: int, body: Reader) -> None:
         if xid == XID_NOTIFICATION:
             self.watches.fire(WatcherEvent.decode(body), zxid)
         elif xid == XID_SET_WATCHES:
@@ -1011,19 +1013,19 @@ class Session:
                 raise ProtocolError(f"the server refused to set our watches again (code {code})")
             self.watches.note_retold()
         elif not self._sent_identities:
-            raise ProtocolError("an answer to an auth packet that was not sent")
+            raise ProtocolError("a reply to an auth packet that was not sent")
         elif code == _AUTH_FAILED:
             self._give_up(SessionState.AUTH_FAILED, refused_identity)
         else:
             self._sent_identities.pop(0).answer(code, body)
 
-    def _enter(self, state: SessionState) -> None:
+    def _set_state(self, state: SessionState) -> None:
         if state is self.state:
             return
         self.state = state
         for follower in self.followers.values():
             follower.lose()
-        self._listeners = list(filter(_is_heard, self._listeners))
+        self._listeners = list(filter(_has_receiver, self._listeners))
         for listener in self._listeners:
             listener.send_nowait(state)
 
@@ -1036,7 +1038,7 @@ async def _close_on(connection: ServerConnection) -> None:
             pass
 
 
-def _is_heard(sender: Any) -> bool:
+def _has_receiver(sender: Any) -> bool:
     return not sender.closed if isinstance(sender, Mailbox) else bool(sender.statistics().open_receive_channels)
 
 

@@ -7,39 +7,39 @@ from typing import Final
 
 _EXPIRED: Final = 10
 _NOT_YET_VALID: Final = 9
-_OF_NOBODY_TRUSTED: Final = frozenset({2, 18, 19, 20, 21})
-_FOR_ANOTHER: Final = frozenset({62, 64})
+_UNTRUSTED_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
+_NAME_MISMATCH: Final = frozenset({62, 64})
 
-_FLAWS: Final = {
+_VERIFY_MESSAGES: Final = {
     _EXPIRED: "the server's certificate has expired: give the server a new one",
     _NOT_YET_VALID: "the server's certificate is not valid yet: compare the clocks of both machines",
     **dict.fromkeys(
-        _OF_NOBODY_TRUSTED,
+        _UNTRUSTED_ISSUER,
         "the server's certificate is of an authority that is not trusted here: "
         "trust that authority, by cafile= of the SSLContext or by a command's --ca",
     ),
     **dict.fromkeys(
-        _FOR_ANOTHER, "the server's certificate is for another name: connect by a name that the certificate lists"
+        _NAME_MISMATCH, "the server's certificate is for another name: connect by a name that the certificate lists"
     ),
 }
 """Messages by OpenSSL's verify code."""
 
-_WANTED: Final = "the server wants to be shown a certificate: give one, with its key"
-_REFUSED: Final = "the server does not accept our certificate: give one of an authority that it trusts"
-_NOT_SPOKEN: Final = "no TLS is spoken at this port: connect without it, or to the port that has it"
+_CERTIFICATE_REQUIRED: Final = "the server requires a client certificate: give one, with its key"
+_CERTIFICATE_REJECTED: Final = "the server does not accept our certificate: give one from an authority that it trusts"
+_NOT_TLS: Final = "this port does not use TLS: connect without it, or to the port that has it"
 
 _REASONS: Final = {
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _WANTED,
-    "TLSV1_ALERT_UNKNOWN_CA": _REFUSED,
-    "SSLV3_ALERT_BAD_CERTIFICATE": _REFUSED,
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": _REFUSED,
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _CERTIFICATE_REQUIRED,
+    "TLSV1_ALERT_UNKNOWN_CA": _CERTIFICATE_REJECTED,
+    "SSLV3_ALERT_BAD_CERTIFICATE": _CERTIFICATE_REJECTED,
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": _CERTIFICATE_REJECTED,
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has expired: give a new one",
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was revoked: give a new one",
     # Before TLS 1.3, this alert covers anything that may be missing, including a certificate.
-    "SSLV3_ALERT_HANDSHAKE_FAILURE": "the server wants to be shown a certificate, or has no cipher in common with us",
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": "the server requires a client certificate, or has no cipher in common with us",
     "TLSV1_ALERT_PROTOCOL_VERSION": "the server and this client have no version of TLS in common",
     "UNSUPPORTED_PROTOCOL": "the server and this client have no version of TLS in common",
-    "WRONG_VERSION_NUMBER": _NOT_SPOKEN,
+    "WRONG_VERSION_NUMBER": _NOT_TLS,
 }
 """Messages by OpenSSL's reason name. Most of these are alerts from the server."""
 
@@ -52,8 +52,10 @@ def of(error: BaseException) -> str | None:
     if cause is None:
         return None
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return _FLAWS.get(cause.verify_code, f"the server's certificate is not accepted: {cause.verify_message}")
+        return _VERIFY_MESSAGES.get(
+            cause.verify_code, f"the server's certificate is not accepted: {cause.verify_message}"
+        )
     if isinstance(cause, ssl.SSLEOFError | ssl.SSLZeroReturnError):
-        return f"the server hung up: maybe {_NOT_SPOKEN}"
+        return f"the server hung up: maybe {_NOT_TLS}"
     reason = cause.reason or str(cause)
     return _REASONS.get(reason, reason.replace("_", " ").lower())

@@ -24,8 +24,8 @@ from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError
 from zkstore.limits import WATCH_EVENTS_MAX
 
-_NOTHING_CAME: Final = "nothing came within the timeout"
-_ENDED: Final = "nothing more will come"
+_TIMED_OUT: Final = "no item arrived within the timeout"
+_ENDED: Final = "no more items will arrive"
 
 T = TypeVar("T")
 
@@ -76,7 +76,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self.closed = False
         self._callback = callback
         self._events: deque[WatchEvent] = deque()
-        self._came = ThreadBell()
+        self._arrival = ThreadBell()
         self._end: ClientError | None = None
         self._calling = Mutex()
         self._loop: LoopThread | None = None
@@ -89,7 +89,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         # The parent's thread may have been in the callback at the fork.
         if watch._loop is not None and watch._loop.is_inherited:
-            watch._events, watch._came, watch._calling = deque(), ThreadBell(), Mutex()
+            watch._events, watch._arrival, watch._calling = deque(), ThreadBell(), Mutex()
         watch._loop, watch._reference = loop, loop.reference()
         loop.watches.add(watch)
 
@@ -100,17 +100,17 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             self._loop.check_process()
         deadline = deadline_in(timeout_ms)
         while True:
-            came, is_closed = self._came.next, self.closed
+            arrival, is_closed = self._arrival.next, self.closed
             with suppress(IndexError):
                 return self._events.popleft()
             if is_closed:
                 raise self._end or EOFError(_ENDED)
-            if not came.wait(deadline):
-                raise TimeoutError(_NOTHING_CAME)
+            if not arrival.wait(deadline):
+                raise TimeoutError(_TIMED_OUT)
 
     def close(self) -> None:
         self.closed, self._reference = True, None
-        self._came.ring()
+        self._arrival.ring()
 
     def put(self, event: WatchEvent) -> None:
         """For the client: add an event."""
@@ -120,7 +120,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             self.fail(WatchOverflowError(f"{WATCH_EVENTS_MAX} events were unread; the watch ended at {event.path}"))
             return
         self._events.append(event)
-        self._came.ring()
+        self._arrival.ring()
         # The thread lives only while events are pending, so a watch that has fired leaves no thread behind.
         if self._callback is not None and self._calling.try_acquire():
             try:
@@ -164,7 +164,7 @@ class BlockingIterator(BlockingFeed[T]):
         self._loop.check_process()
         deadline = deadline_in(timeout_ms)
         if not self._taking.acquire(deadline):
-            raise TimeoutError(_NOTHING_CAME)
+            raise TimeoutError(_TIMED_OUT)
         try:
             return self._take(deadline)
         finally:
@@ -191,7 +191,7 @@ class BlockingIterator(BlockingFeed[T]):
                 self._loop.look(bool)
                 self._loop.look(bool)
             if not job.done.is_set:
-                raise TimeoutError(_NOTHING_CAME)
+                raise TimeoutError(_TIMED_OUT)
         self._next = None
         if self._is_closed:
             raise EOFError(_ENDED)
@@ -231,9 +231,9 @@ class BlockingIterator(BlockingFeed[T]):
                     call_back(callback, item)
             except SessionLostError as error:
                 if not self._loop.is_closing:
-                    log.warning("the callback %r gets nothing more: %s", callback, error)
+                    log.warning("the callback %r gets no more items: %s", callback, error)
             except Exception:
-                log.exception("the callback %r gets nothing more", callback)
+                log.exception("the callback %r gets no more items", callback)
             finally:
                 self._loop.followers.remove(callback)
 

@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
 """How long a thread that gives up, or a program that exits, waits for the loop to clean up."""
 
-_TURN_S: Final = 1.0
+_LOCAL_CALL_S_MIN: Final = 1.0
 """The minimum time that the loop gets for a call that needs no server, even if the caller's time limit has passed."""
 
-_LATE_S: Final = 0.1
+_GRACE_S: Final = 0.1
 """How long a thread whose time limit has passed still waits for the loop to cancel its attempt."""
 
 _CLOSED: Final = "the client is closed"
@@ -51,7 +51,7 @@ _running: set[LoopThread] = set()
 
 
 def _clean_up_deadline() -> float:
-    return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, monotonic() + _LATE_S)
+    return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, monotonic() + _GRACE_S)
 
 
 class ParentsLockError(LockLostError, RuntimeError):
@@ -195,7 +195,7 @@ class LoopThread:
                     runner.run(self._serve(root))
                 # Record the cause before the runner cancels the jobs, so that they report it.
                 except BaseException as error:
-                    self.end = f"the client's thread has died of {error!r}; call connect_blocking() again"
+                    self.end = f"the client's thread has died from {error!r}; call connect_blocking() again"
                     raise
         except BaseException:
             log.exception("the client's thread has died")
@@ -235,7 +235,7 @@ class LoopThread:
         self.check_process()
         if self._loop is not None and not self._is_ended and not self.is_own_thread:
             deadline = deadline_in(None)
-            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, monotonic() + _TURN_S))
+            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, monotonic() + _LOCAL_CALL_S_MIN))
             if job.task is not None:
                 return job.result()
         try:
@@ -248,7 +248,7 @@ class LoopThread:
         try:
             self.start(job)
             if not job.done.wait(deadline):
-                raise TimeoutError("no answer came within the time limit")
+                raise TimeoutError("no reply arrived within the time limit")
         except BaseException:
             self.cancel(job)
             raise
@@ -275,7 +275,7 @@ class LoopThread:
 
     def check_process(self) -> None:
         if self.is_inherited:
-            raise RuntimeError("this was begun before a fork and belongs to the parent process; begin it again here")
+            raise RuntimeError("this was started before a fork and belongs to the parent process; start it again here")
 
     def check_caller(self) -> None:
         self.check_process()

@@ -81,7 +81,7 @@ _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None
 class BlockingTransaction(Twin[Transaction]):
     """A `Transaction` for threads: `with client.transaction() as both: both.delete("/old").create("/new")`."""
 
-    _may_move = False  # Recreating it after a fork would lose its pending writes.
+    _survives_fork = False  # Recreating it after a fork would lose its pending writes.
 
     __len__ = asks(Transaction.__len__)
     create = chains(Transaction.create)
@@ -135,21 +135,21 @@ class BlockingHeld(Twin[Held]):
     waiting = waits(Held.waiting)
     transaction = gives(Held.transaction, BlockingTransaction)
 
-    def _shown(self) -> Held:
+    def _forward_target(self) -> Held:
         return self._object
 
-    def _made_again(self) -> NoReturn:
+    def _recreated(self) -> NoReturn:
         raise ParentsLockError
 
     @property
     def is_lost(self) -> bool:
         """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
-        return self._home.is_inherited or self._object.is_lost
+        return self._loop_thread.is_inherited or self._object.is_lost
 
     @property
     def time_left_s(self) -> float:
         """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
-        return 0.0 if self._home.is_inherited else self._object.time_left_s
+        return 0.0 if self._loop_thread.is_inherited else self._object.time_left_s
 
     def check(self) -> None:
         """Raise LockLostError unless you still hold the lock. It sends no request, so call it before each step."""
@@ -162,7 +162,7 @@ class BlockingHeld(Twin[Held]):
             run_due_jobs()
         """
         deadline = deadline_in(timeout_ms)
-        if self._home.is_inherited or self._over.wait(deadline) or self.is_lost:
+        if self._loop_thread.is_inherited or self._over.wait(deadline) or self.is_lost:
             return True
         if deadline == deadline_in(None):
             raise TimeoutError("the time limit passed while waiting")
@@ -176,7 +176,7 @@ class BlockingHeld(Twin[Held]):
         check_callback(callback)
 
         def wait() -> None:
-            if not self._home.is_inherited:
+            if not self._loop_thread.is_inherited:
                 self._over.wait(None)
             if self.is_lost:
                 call_back(callback)
@@ -240,7 +240,9 @@ class BlockingLock(BlockTwin[Lock]):
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """As a decorator: hold the lock during each call of a plain function."""
         if not callable(function) or any(each(function) for each in _RETURNS_BEFORE_IT_RUNS):
-            raise TypeError(f"this lock decorates plain functions, not {function!r}; use it by `with` in there")
+            raise TypeError(
+                f"this lock decorates plain functions, not {function!r}; use it in a `with` block inside that function"
+            )
 
         @wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -311,22 +313,22 @@ class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
 
     def __init__(self, loop: LoopThread, inner: Mirror) -> None:
         super().__init__(loop, inner)
-        self._stand_in = {}
+        self._fallback = {}
 
     def _content(self) -> dict[str, Znode]:
         return self._object.snapshot()
 
     def _read(self, read: Callable[[Mapping[str, Znode]], T]) -> T:
         """Read in this thread. If the loop updates the copy at the same time, read again in the loop."""
-        if self._is_standing_in():
-            return read(self._stand_in)
+        if self._shows_fallback():
+            return read(self._fallback)
         mirror = self._object
         edits = mirror._copy.edits
         if mirror._copy.zxid >= 0 and not edits % 2:
             value = read(mirror._znodes)
             if mirror._copy.edits == edits:
                 return value
-        return self._home.look(lambda: read(mirror))
+        return self._loop_thread.look(lambda: read(mirror))
 
     def __getitem__(self, path: str) -> Znode:
         if (znode := self._read(lambda znodes: znodes.get(path))) is None:
@@ -381,7 +383,7 @@ class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
 
     def __init__(self, loop: LoopThread, inner: Members[T]) -> None:
         super().__init__(loop, inner)
-        self._stand_in: dict[str, T] = {}
+        self._fallback: dict[str, T] = {}
         self._known: tuple[int, dict[str, T]] = -1, {}
 
     def _content(self) -> dict[str, T]:
@@ -389,11 +391,11 @@ class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
 
     def _now(self) -> dict[str, T]:
         """Return the members. The loop's thread computes them once after each change."""
-        if self._is_standing_in():
-            return self._stand_in
+        if self._shows_fallback():
+            return self._fallback
         mirror, known = self._object._mirror, self._known
         if known[0] != mirror._change_count:
-            known = self._known = self._home.look(lambda: (mirror._change_count, self._content()))
+            known = self._known = self._loop_thread.look(lambda: (mirror._change_count, self._content()))
         return known[1]
 
     def __getitem__(self, name: str) -> T:
@@ -448,7 +450,7 @@ class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
 
     def __init__(self, loop: LoopThread, inner: LiveSetting[T]) -> None:
         super().__init__(loop, inner)
-        self._stand_in: T = self._content()
+        self._fallback: T = self._content()
 
     def _content(self) -> T:
         return self._object._value
@@ -456,9 +458,9 @@ class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
     @property
     def value(self) -> T:
         """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
-        if self._is_standing_in():
-            return self._stand_in
-        return self._content() if self._block is not None else self._home.look(lambda: self._object.value)
+        if self._shows_fallback():
+            return self._fallback
+        return self._content() if self._block is not None else self._loop_thread.look(lambda: self._object.value)
 
     @like(LiveSetting.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[T]:
@@ -606,14 +608,14 @@ class BlockingClient(Twin[Client]):
     @classmethod
     def _made_by(cls, connect: Callable[..., Client]) -> Self:
         client = connect()
-        twin = cls(LoopThread(client), client)
-        twin._connect = connect
-        return twin
+        wrapper = cls(LoopThread(client), client)
+        wrapper._connect = connect
+        return wrapper
 
     def open(self) -> Self:
         """Connect, as `with` does. Raises ConnectionLossError or AuthFailedError, unless you gave `wait=False`."""
-        if not (self._home.is_inherited or self._is_opened_by_fork):
-            self._home.open(self._object, deadline_in(None))
+        if not (self._loop_thread.is_inherited or self._is_opened_by_fork):
+            self._loop_thread.open(self._object, deadline_in(None))
         elif self._inner._session.waits:  # For example, a hook calls `open` in each forked worker.
             self._call(self._inner._session.wait_connected_in_time)
         return self
@@ -623,20 +625,20 @@ class BlockingClient(Twin[Client]):
 
         This also happens when the program exits. In a forked child it closes only the child's session.
         """
-        self._home.close()
+        self._loop_thread.close()
 
-    def _made_again(self) -> Self:
+    def _recreated(self) -> Self:
         parents = self._object._session
-        twin = self._made_by(partial(self._connect, auth=list(parents._identities), wait=False))
-        if self._home.is_closing:
-            twin._home.open(_closed(twin._object), None)
-            twin._home.close()
+        wrapper = self._made_by(partial(self._connect, auth=list(parents._identities), wait=False))
+        if self._loop_thread.is_closing:
+            wrapper._loop_thread.open(_closed(wrapper._object), None)
+            wrapper._loop_thread.close()
         else:
-            twin._home.open(twin._object, None)
-            twin._object._session.waits, twin._is_opened_by_fork = parents.waits, True
-            for callback in self._home.followers:
+            wrapper._loop_thread.open(wrapper._object, None)
+            wrapper._object._session.waits, wrapper._is_opened_by_fork = parents.waits, True
+            for callback in self._loop_thread.followers:
                 log.warning("the callback %r stays with the parent process; call on_each again after a fork", callback)
-        return twin
+        return wrapper
 
     def __enter__(self) -> Self:
         return self.open()
@@ -720,7 +722,7 @@ class BlockingClient(Twin[Client]):
         def make() -> LiveSetting[T]:
             return self._inner.setting(path, type, default=default, validate=validate, acl=acl)
 
-        return self._give(BlockingLiveSetting, make)
+        return self._wrap(BlockingLiveSetting, make)
 
     def add_watch(
         self, path: str, mode: AddWatchMode = AddWatchMode.PERSISTENT, *, watch: BlockingWatch | None = None
@@ -733,7 +735,7 @@ class BlockingClient(Twin[Client]):
     @property
     def history(self) -> BlockingHistory:
         """Queries of the server's history; see `History`."""
-        return self._give(BlockingHistory, lambda: self._inner.history)
+        return self._wrap(BlockingHistory, lambda: self._inner.history)
 
 
 @asynccontextmanager

@@ -44,49 +44,49 @@ _LOOK_S: Final = 0.05
 class Twin(Generic[A]):
     """Wraps an async object for use from threads. Only the loop's thread changes the object itself."""
 
-    _may_move: ClassVar[bool] = True
+    _survives_fork: ClassVar[bool] = True
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
-        self._home = loop
+        self._loop_thread = loop
         self._object = inner
         self._reference = loop.reference()
         self._make: Callable[[], Self] | None = None
-        self._movers: dict[int, Mutex] = {}  # by pid, because a fork may happen while one is held
+        self._recreate_locks: dict[int, Mutex] = {}  # by pid, because a fork may happen while one is held
 
     def __repr__(self) -> str:
-        if self._home.is_inherited:
+        if self._loop_thread.is_inherited:
             return f"<{type(self).__name__} of the parent process>"
         return f"<blocking {self._loop.look(self._inner.__repr__).removeprefix('<')}"
 
     @property
     def _loop(self) -> LoopThread:
-        if self._home.is_inherited:
-            self._move()
-        return self._home
+        if self._loop_thread.is_inherited:
+            self._recreate_after_fork()
+        return self._loop_thread
 
     @property
     def _inner(self) -> A:
-        if self._home.is_inherited:
-            self._move()
+        if self._loop_thread.is_inherited:
+            self._recreate_after_fork()
         return self._object
 
-    def _move(self) -> None:
-        mover = self._movers.setdefault(os.getpid(), Mutex())
-        if not mover.acquire(deadline_in(None)):
+    def _recreate_after_fork(self) -> None:
+        lock = self._recreate_locks.setdefault(os.getpid(), Mutex())
+        if not lock.acquire(deadline_in(None)):
             raise TimeoutError("the time limit passed while waiting")
         try:
-            if self._home.is_inherited:
-                vars(self).update(vars(self._made_again()))
+            if self._loop_thread.is_inherited:
+                vars(self).update(vars(self._recreated()))
         finally:
-            mover.release()
+            lock.release()
 
-    def _made_again(self) -> Self:
-        if self._make is None or not self._may_move:
-            self._home.check_process()
+    def _recreated(self) -> Self:
+        if self._make is None or not self._survives_fork:
+            self._loop_thread.check_process()
         assert self._make is not None
         return self._make()
 
-    def _shown(self) -> A:
+    def _forward_target(self) -> A:
         """Return the object whose attributes `Forwarded` reads."""
         return self._inner
 
@@ -96,9 +96,9 @@ class Twin(Generic[A]):
     def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
         return BlockingIterator(self._loop, self._loop.look(function))
 
-    def _give(self, twin: type[W], function: Callable[[], Any]) -> W:
-        given = twin(self._loop, self._loop.look(function))
-        given._make = functools.partial(self._give, twin, function)
+    def _wrap(self, wrapper: type[W], function: Callable[[], Any]) -> W:
+        given = wrapper(self._loop, self._loop.look(function))
+        given._make = functools.partial(self._wrap, wrapper, function)
         return given
 
 
@@ -120,22 +120,22 @@ class BlockTwin(Twin[A]):
         super().__init__(loop, inner)
         self._entries: list[_Entry] = []
 
-    def _made_again(self) -> Self:
-        twin = super()._made_again()
-        twin._entries = self._entries  # The child may reach the end of a block that the parent has entered.
-        return twin
+    def _recreated(self) -> Self:
+        wrapper = super()._recreated()
+        wrapper._entries = self._entries  # The child may reach the end of a block that the parent has entered.
+        return wrapper
 
     def _enter(self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]) -> W:
         self._loop.check_caller()
         block = OpenBlock(self._loop, manager)
         entry = _Entry(block, sys._getframe(2), threading.get_ident())
         try:
-            twin = wrap(block.enter(deadline_in(None)), block)
+            wrapper = wrap(block.enter(deadline_in(None)), block)
             self._entries.append(entry)
         except BaseException:  # such as Ctrl-C
             block.give_up()
             raise
-        return twin
+        return wrapper
 
     def _note_failure(self, value: Any, error: BaseException) -> None:
         """A hook for the `error` of the body that got `value`. The loop's task itself only sees a cancellation."""
@@ -146,7 +146,7 @@ class BlockTwin(Twin[A]):
         frame, thread = sys._getframe(1), threading.get_ident()
         entry = max(self._entries[::-1], key=lambda each: (each.frame is frame, each.thread == thread), default=None)
         if entry is None:
-            raise RuntimeError(f"{self!r} is left, but it was not entered")
+            raise RuntimeError(f"{self!r} was exited without being entered")
         try:
             self._entries.remove(entry)
             if isinstance(error, BaseException):
@@ -184,7 +184,7 @@ class OwnBlockTwin(Twin[A]):
                 block.enter(deadline_in(None))
             else:
                 block.begin()
-                self._wait_while_hopeful(block)
+                self._wait_while_connectable(block)
         except BaseException:  # such as Ctrl-C
             block.give_up()
             raise
@@ -204,7 +204,7 @@ class OwnBlockTwin(Twin[A]):
     def _leave(self, *, is_failed: bool) -> None:
         if (block := self._block) is None or block.is_leaving:
             return
-        if self._home.is_inherited:
+        if self._loop_thread.is_inherited:
             block.is_leaving = True
             return
         try:
@@ -215,7 +215,7 @@ class OwnBlockTwin(Twin[A]):
             raise
 
     def _new_block(self) -> OpenBlock[Any]:
-        client, manager = self._home.client, cast("AbstractAsyncContextManager[A]", self._object)
+        client, manager = self._loop_thread.client, cast("AbstractAsyncContextManager[A]", self._object)
 
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
@@ -224,17 +224,17 @@ class OwnBlockTwin(Twin[A]):
             async with manager:
                 yield
 
-        return OpenBlock(self._home, once_connected(), keeps_client=self._keeps_client)
+        return OpenBlock(self._loop_thread, once_connected(), keeps_client=self._keeps_client)
 
-    def _wait_while_hopeful(self, block: OpenBlock[Any]) -> None:
+    def _wait_while_connectable(self, block: OpenBlock[Any]) -> None:
         """Wait for a block while the client is connected or has just begun to connect. Raises if entering fails."""
-        client, limit = self._home.client, deadline_in(None)
-        patience_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
+        client, limit = self._loop_thread.client, deadline_in(None)
+        timeout_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
         while not block.settled.is_set:
             now_s = monotonic()
             if limit is not None and now_s >= limit:
                 return
-            if not client.state.is_connected and now_s >= self._home.opened_at_s + patience_s:
+            if not client.state.is_connected and now_s >= self._loop_thread.opened_at_s + timeout_s:
                 return
             block.settled.wait(min(now_s + _LOOK_S, limit or float("inf")))
         if not block.is_leaving:
@@ -242,8 +242,8 @@ class OwnBlockTwin(Twin[A]):
 
     def _waiting_block(self) -> OpenBlock[Any] | None:
         """Return the block if the user has opened it but it is not entered yet."""
-        if self._home.is_inherited:
-            self._move()
+        if self._loop_thread.is_inherited:
+            self._recreate_after_fork()
         block = self._block
         return None if block is None or block.is_entered else block
 
@@ -252,8 +252,8 @@ class OwnBlockTwin(Twin[A]):
             return super()._call(function)
 
         async def once_entered() -> T:
-            if not self._home.client._session.waits:
-                await self._home.client._session.wait_connected_in_time()
+            if not self._loop_thread.client._session.waits:
+                await self._loop_thread.client._session.wait_connected_in_time()
             await block.wait_entered()
             return await function()
 
@@ -268,7 +268,7 @@ class OwnBlockTwin(Twin[A]):
             async for item in function():
                 yield item
 
-        return BlockingIterator(self._home, once_entered())
+        return BlockingIterator(self._loop_thread, once_entered())
 
 
 class LiveTwin(OwnBlockTwin[A]):
@@ -279,33 +279,33 @@ class LiveTwin(OwnBlockTwin[A]):
     """
 
     _keeps_client = False
-    _stand_in: Any
+    _fallback: Any
 
     def _content(self) -> Any:
-        """Return the async object's content, in the form of `_stand_in`."""
+        """Return the async object's content, in the form of `_fallback`."""
         raise NotImplementedError
 
-    def _made_again(self) -> Self:
-        twin = super()._made_again()
+    def _recreated(self) -> Self:
+        wrapper = super()._recreated()
         if (block := self._block) is not None:
-            twin._stand_in = self._content() if block.is_entered else self._stand_in
-            twin._block = twin._new_block()
-            twin._block.unattended = block.unattended
+            wrapper._fallback = self._content() if block.is_entered else self._fallback
+            wrapper._block = wrapper._new_block()
+            wrapper._block.unattended = block.unattended
             if block.is_leaving:
-                twin._block.ask_to_leave(is_failed=True)
-            twin._block.begin()
-        return twin
+                wrapper._block.ask_to_leave(is_failed=True)
+            wrapper._block.begin()
+        return wrapper
 
-    def _shown(self) -> A:
-        self._is_standing_in()
+    def _forward_target(self) -> A:
+        self._shows_fallback()
         return self._object
 
-    def _is_standing_in(self) -> bool:
+    def _shows_fallback(self) -> bool:
         if (block := self._waiting_block()) is None:
             return False
-        if not self._home.is_own_thread:
+        if not self._loop_thread.is_own_thread:
             with suppress(SessionLostError):  # A closed copy still shows its last content.
-                self._wait_while_hopeful(block)
+                self._wait_while_connectable(block)
         return not block.is_entered
 
 
@@ -318,16 +318,16 @@ class Shown(Generic[T]):
         shown = next((getattr(each, name) for each in originals if hasattr(each, name)), None)
         self.__doc__ = doc_for_threads(shown.__doc__) if isinstance(shown, property) else ""
 
-    def __get__(self, twin: Twin[Any] | None, owner: type | None = None) -> T:
-        if twin is None:
+    def __get__(self, wrapper: Twin[Any] | None, owner: type | None = None) -> T:
+        if wrapper is None:
             return cast("T", self)
         try:
-            return getattr(twin._shown(), self._name)  # type: ignore[no-any-return]
+            return getattr(wrapper._forward_target(), self._name)  # type: ignore[no-any-return]
         except RuntimeError as error:
             error_for_threads(error)
             raise
 
-    def __set__(self, twin: Twin[Any], value: T) -> None:
+    def __set__(self, wrapper: Twin[Any], value: T) -> None:
         raise AttributeError(f"{self._name} cannot be set")
 
 
@@ -351,13 +351,13 @@ def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, 
     return like(method)(call)
 
 
-def gives(method: Callable[Concatenate[Any, P], Any], twin: type[W]) -> Callable[Concatenate[Any, P], W]:
+def gives(method: Callable[Concatenate[Any, P], Any], wrapper: type[W]) -> Callable[Concatenate[Any, P], W]:
     """Wrap a synchronous method whose result needs a wrapper too."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
-        return self._give(twin, _bound(self, method, args, kwargs))
+        return self._wrap(wrapper, _bound(self, method, args, kwargs))
 
-    return like(method, twin.__name__)(call)
+    return like(method, wrapper.__name__)(call)
 
 
 def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
@@ -381,8 +381,8 @@ def yields(
     return like(method, BlockingIterator.__name__)(call)
 
 
-def _bound(twin: Twin[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
-    return lambda: getattr(twin._inner, method.__name__)(*args, **kwargs)
+def _bound(wrapper: Twin[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
+    return lambda: getattr(wrapper._inner, method.__name__)(*args, **kwargs)
 
 
 def like(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
