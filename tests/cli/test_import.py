@@ -221,7 +221,7 @@ def test_where_nothing_is_all_that_may_be_named_is_told(tmp_path: Path, capsys: 
 
 def test_files_of_other_kinds_are_told_apart(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for name, content, complaint in (
-        ("backup", MAGIC + b"1\n", "this is a backup of zkstore. Bring it back with `zkstore restore`"),
+        ("backup", MAGIC + b"1\n", "this is a backup of zkstore. Restore it with `zkstore restore`"),
         ("log.1", written.log([]), "this is one file of an Apache ZooKeeper server"),
         ("snapshot.0", written.snapshot(), "this is one file of an Apache ZooKeeper server"),
         ("packed", gzip.compress(written.snapshot()), "this is one file of an Apache ZooKeeper server"),
@@ -286,7 +286,7 @@ def test_options_that_make_no_sense_are_refused(tmp_path: Path, capsys: pytest.C
     with pytest.raises(SystemExit) as caught:
         import_.main([str(lines), str(tmp_path / "new"), "--up-to", "tomorrow"])
     assert caught.value.code == 2
-    assert "'tomorrow' is no zxid; write one such as 0x10000002a" in capsys.readouterr().err
+    assert "'tomorrow' is not a zxid; write one such as 0x10000002a" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("arguments", [["apache"], ["apache", "--up-to", "0x3"], ["tree.jsonl"]])

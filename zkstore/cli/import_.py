@@ -189,7 +189,7 @@ def _zxid(text: str) -> int:
     except ValueError:
         value = -1
     if value < 0:
-        raise argparse.ArgumentTypeError(f"{quoted(text)} is no zxid; write one such as 0x10000002a")
+        raise argparse.ArgumentTypeError(f"{quoted(text)} is not a zxid; write one such as 0x10000002a")
     return value
 
 
@@ -297,7 +297,7 @@ def _resolve_relative(named: Path, path: Path) -> Path:
 
 def _reject_other_formats(path: Path, head: bytes) -> None:
     if head.startswith(MAGIC):
-        raise StorageError("this is a backup of zkstore", where=path, advice="Bring it back with `zkstore restore`")
+        raise StorageError("this is a backup of zkstore", where=path, advice="Restore it with `zkstore restore`")
     if source_kind.apache_file(head):
         raise StorageError(
             "this is one file of an Apache ZooKeeper server, and all of them are needed",
