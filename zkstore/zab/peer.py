@@ -612,7 +612,7 @@ class Peer:
         self._is_electing = False
         waiting, self._waiting = self._waiting, {}
         if self.settings.is_alone:
-            core.note("this server is alone, and leads")
+            core.note("running standalone")
             self._leader = Leader(core)
             self._leader.begin_alone(self._standalone_epoch())
         elif leader == self.settings.server_id:

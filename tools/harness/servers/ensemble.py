@@ -22,7 +22,7 @@ maxClientCnxns=0
 4lw.commands.whitelist=*
 """
 _LEADS: Final = "this server leads epoch "
-_ALONE: Final = "this server is alone, and leads"
+_ALONE: Final = ("running standalone", "this server is alone, and leads")  # older releases log the second
 _FOLLOWS: Final = ("this server follows ", "this server observes ")
 _LOOKS: Final = "no clients are served until there is a leader"
 _SET_ASIDE: Final = "It was set aside, nothing is deleted"
@@ -147,7 +147,7 @@ class EnsembleServer(ServerProcess):
             message = str(record.get("message", ""))
             if message.startswith(_LEADS):
                 epoch = int(message.removeprefix(_LEADS).partition(";")[0])
-            elif message.startswith((_ALONE, _LOOKS, *_FOLLOWS)):
+            elif message.startswith((*_ALONE, _LOOKS, *_FOLLOWS)):
                 epoch = int(message.startswith(_ALONE))
             else:
                 self.began_anew += _SET_ASIDE in message
