@@ -145,7 +145,7 @@ def _write(path: str) -> Attempt:
 
 
 def _commands(*, are_open: bool) -> Attempt:
-    return _get(*(f"/commands/{each.names[0]}" for each in COMMANDS if each.is_open is are_open))
+    return _get(*(f"/commands/{each.names[0]}" for each in COMMANDS if each.is_public is are_open))
 
 
 def _transfers(caller: Caller) -> Iterable[bool]:

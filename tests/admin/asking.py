@@ -44,7 +44,7 @@ def ask(
     **headers: str,
 ) -> Heard:
     """Ask one of the port's sources for a path and its query; of the commands' it is the part below /commands."""
-    locality = Locality.LOCAL if address == "127.0.0.1" and not names_a_proxy(headers) else Locality.STRANGER
+    locality = Locality.LOCAL if address == "127.0.0.1" and not names_a_proxy(headers) else Locality.UNTRUSTED
     path, _, query = target.partition("?")
     path = f"/commands{path}" if source is routes else path
 
@@ -54,7 +54,7 @@ def ask(
     async def answer() -> Heard:
         request = Request(method, path, dict(parse_qsl(query)), headers, pieces(), address, locality=locality)
         try:
-            response = await Routes(source(view)).find(method, request.path).answer(request)
+            response = await Routes(source(view)).find(method, request.path).handle(request)
         except HttpError as error:
             response = error.response
         sent: list[bytes] = []

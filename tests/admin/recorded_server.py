@@ -82,13 +82,13 @@ class RecordedServer:
     trace_mask: int = TRACE_MASK
     is_recovering: bool = False
     acl: tuple[Acl, ...] = OPEN_ACL
-    demanded_schemes: frozenset[str] = frozenset()
+    required_schemes: frozenset[str] = frozenset()
     transfers: Counter[str] = field(default_factory=Counter)
     restore_ms: Summary = field(default_factory=Summary)
     role_metrics: RoleMetrics | None = None
 
     def __post_init__(self) -> None:
-        tree, settings = Tree.new(), ReplicaSettings(demanded_schemes=self.demanded_schemes)
+        tree, settings = Tree.new(), ReplicaSettings(required_schemes=self.required_schemes)
         tree.special[b"/"] = tree.special[CONFIG]._replace(acl=self.acl)
         replica = Replica(tree, settings, now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16))
         replica.watches = SimpleNamespace(watch_count=5)

@@ -32,7 +32,7 @@ def mntr(view: ServerView) -> dict[str, str]:
 
 
 def ask(word: bytes, view: ServerView | None = None) -> str:
-    return FourLetterWords(view or RecordedServer(), {"*"}).answer(word).decode()
+    return FourLetterWords(view or RecordedServer(), {"*"}).run(word).decode()
 
 
 @pytest.fixture(autouse=True)
@@ -227,9 +227,9 @@ def test_a_disk_that_nobody_may_write_to_is_no_obstacle(monkeypatch: pytest.Monk
 def test_a_trace_mask_is_kept_for_who_asks() -> None:
     words = FourLetterWords(RecordedServer(), {"stmk", "gtmk"})
 
-    assert words.answer(b"stmk", (310).to_bytes(8, "big") + b"\n") == b"310"
-    assert words.answer(b"gtmk") == b"310"
-    assert words.answer(b"stmk", bytes(7)) is None, "seven bytes are no mask"
+    assert words.run(b"stmk", (310).to_bytes(8, "big") + b"\n") == b"310"
+    assert words.run(b"gtmk") == b"310"
+    assert words.run(b"stmk", bytes(7)) is None, "seven bytes are no mask"
 
 
 def test_resets_reach_the_server() -> None:
@@ -244,9 +244,9 @@ def test_resets_reach_the_server() -> None:
 def test_only_listed_words_are_answered() -> None:
     words = FourLetterWords(RecordedServer(), {"srvr", "ruok", "nope"})
 
-    assert words.answer(b"ruok") == b"imok"
-    assert words.answer(b"mntr") == b"mntr is not executed because it is not in the whitelist.\n"
-    assert words.answer(b"stmk") == b"stmk is not executed because it is not in the whitelist.\n"
+    assert words.run(b"ruok") == b"imok"
+    assert words.run(b"mntr") == b"mntr is not executed because it is not in the whitelist.\n"
+    assert words.run(b"stmk") == b"stmk is not executed because it is not in the whitelist.\n"
 
 
 def test_a_server_that_does_not_serve_says_so() -> None:

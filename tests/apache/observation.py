@@ -75,7 +75,7 @@ class Observation:
             last_crc=crc,
             make_password=lambda: bytes(16),
         )
-        replica.witness = self.witness = DigestCheck(replica, self.differences.append)
+        replica.apply_hook = self.witness = DigestCheck(replica, self.differences.append)
         settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o")
         self.member = StateMachine(settings, self.config, state, self.disk, replica, tail, names_members=False)
         self.link: int | None = None
@@ -112,7 +112,7 @@ class Observation:
             for voter in (1, 2, 3):
                 state = LEADING if voter == number else FOLLOWING
                 vote = Vote(VOTE, voter, state, 1, number, self.interpreter.epoch, 0, 0)
-                self.call(self.member.heard, vote)
+                self.call(self.member.on_vote, vote)
             self.pass_time()
         self.talk()
 
@@ -151,7 +151,7 @@ class Observation:
         self.interpreter = self.leader = None
         if self.link is not None:
             gone, self.link = self.link, None
-            self.call(self.member.broke, gone)
+            self.call(self.member.on_link_broken, gone)
 
     def crash(self) -> None:
         """Power is lost; what the disk has done is there at the next start."""
@@ -177,12 +177,12 @@ class Observation:
         match effect:
             case fx.Dial():
                 if self.interpreter is None:
-                    self.member.broke(effect.link)
+                    self.member.on_link_broken(effect.link)
                 else:
                     self.link = effect.link
-                    self.member.dialled(effect.link, effect.server_id)
+                    self.member.on_dialled(effect.link, effect.server_id)
             case fx.Send() if effect.link == self.link and self.interpreter is not None:
-                self.interpreter.take(effect.message)
+                self.interpreter.from_learner(effect.message)
                 self._pass_on()
             case fx.HangUp() if effect.link == self.link:
                 self.ends.append(effect.reason)
@@ -196,14 +196,14 @@ class Observation:
         self.disk.carry_out(effect)
         if not isinstance(effect, fx.Install):
             self._digest = effect.digest if isinstance(effect, fx.InstallBegin) else getattr(self, "_digest", 0)
-            self.member.done(effect)
+            self.member.on_disk_done(effect)
             return
         assert self.disk.arriving is not None
         (zxid, crc), rows = self.disk.arriving
         sessions = {number: SessionRecord(timeout_ms, word) for number, timeout_ms, word in effect.sessions}
         digest = self._digest
         self.image = lambda: Tree.load(rows, sessions, zxid, digest)
-        self.member.installed(effect, self.image(), crc)
+        self.member.on_installed(effect, self.image(), crc)
 
     def _bring(self) -> None:
         assert self.interpreter is not None
@@ -211,11 +211,11 @@ class Observation:
         if arriving is not None:
             assert self.link is not None
             arrival = Arrival(arriving)
-            self.call(self.member.received, self.link, arrival.begin)
-            self.call(self.member.brought, self.link, arrival.slices)
-            self.call(self.member.received, self.link, arrival.end)
+            self.call(self.member.on_message, self.link, arrival.begin)
+            self.call(self.member.on_snapshot_rows, self.link, arrival.slices)
+            self.call(self.member.on_message, self.link, arrival.end)
 
     def _pass_on(self) -> None:
         interpreter = self.interpreter
         while interpreter is not None and interpreter.to_learner and self.link is not None:
-            self.member.received(self.link, interpreter.to_learner.popleft())
+            self.member.on_message(self.link, interpreter.to_learner.popleft())

@@ -232,10 +232,10 @@ def test_behind_the_barrier_is_all_that_the_leader_had_proposed() -> None:
     assert interpreter is not None
     interpreter.is_exact = True
     ensemble.run(3)
-    interpreter.ask_barrier()
-    assert not interpreter.has_passed
+    interpreter.send_barrier()
+    assert not interpreter.has_passed_barrier
     observation.talk()
-    assert interpreter.has_passed and interpreter.barrier_zxid == ensemble.zxid
+    assert interpreter.has_passed_barrier and interpreter.barrier_zxid == ensemble.zxid
     assert [one.last_zxid - one.first_zxid for one in observation.disk.segments[-3:]] == [0, 0, 0]
 
 
@@ -244,16 +244,16 @@ def test_the_answer_to_an_earlier_question_is_no_barrier() -> None:
     leader.is_stopped = True
     interpreter = observation.interpreter
     assert interpreter is not None
-    interpreter.ask_barrier()
+    interpreter.send_barrier()
     leader.hear(b"".join(interpreter.to_leader))
     interpreter.to_leader.clear()
     early = leader.say()
     ensemble.run(3)
-    interpreter.ask_barrier()
+    interpreter.send_barrier()
     interpreter.feed(early)
     assert interpreter.barrier_zxid is None
     observation.talk()
-    assert interpreter.has_passed and interpreter.barrier_zxid == ensemble.zxid
+    assert interpreter.has_passed_barrier and interpreter.barrier_zxid == ensemble.zxid
 
 
 def test_a_leader_without_a_quorum_takes_nothing_back_that_may_have_been_acknowledged() -> None:

@@ -189,4 +189,4 @@ def test_inspect_tells_that_something_was_forgotten(directory: Path, capsys: pyt
     (note,) = json.loads(capsys.readouterr().out)["forgotten"]
     assert (note["path"], note["versions"]) == ("/app/db", 3)
     with open_source(directory) as source:
-        assert source.facts.troubles == []
+        assert source.info.problems == []

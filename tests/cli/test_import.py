@@ -296,7 +296,7 @@ def test_clients_that_have_seen_what_was_not_imported_can_come_back(tmp_path: Pa
     name, *options = arguments
     assert import_.main([str(tmp_path / name), str(tmp_path / "new"), *options]) == 0
     store = Store.open(tmp_path / "new")
-    assert store.log.given_up == ((0, 0) if arguments == ["apache"] else (3, 1001 << 32))
+    assert store.log.discarded_zxids == ((0, 0) if arguments == ["apache"] else (3, 1001 << 32))
     store.close()
 
 

@@ -189,6 +189,6 @@ def test_no_line_is_lost(lines: list[str]) -> None:
         joining = Joining()
         for line in lines:
             yield from joining.add(line)
-        yield from joining.rest()
+        yield from joining.flush()
 
     assert "".join(joined()) == "".join(lines)

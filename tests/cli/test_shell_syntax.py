@@ -130,14 +130,14 @@ def test_an_acl_that_makes_no_sense_says_why(text: str, message: str) -> None:
 def test_every_command_shows_its_options_in_its_usage() -> None:
     for command in COMMANDS.values():
         shown = command.usage.replace("|", " ").replace("[", " ").replace("]", " ").split()
-        assert {*command.flags, *command.valued} <= set(shown), command.name
+        assert {*command.flags, *command.value_options} <= set(shown), command.name
 
 
 def test_help_says_what_every_command_and_option_does() -> None:
     assert PAGES.keys() == COMMANDS.keys()
     for name, command in COMMANDS.items():
         page = PAGES[name]
-        assert page.options.keys() == {*command.flags, *command.valued, *command.listed}, name
+        assert page.options.keys() == {*command.flags, *command.value_options, *command.list_options}, name
         example, *arguments = split(page.example)
         assert example == name
         command.parse(arguments)

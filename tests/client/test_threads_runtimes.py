@@ -396,7 +396,7 @@ def test_a_dropped_client_stays_for_its_registration(client: BlockingClient, ser
     dropped.register("/me").open()
     del dropped
     gc.collect()
-    loop.look(bool)
+    loop.run_sync(bool)
     assert not loop.is_closing and client.exists("/me")
     loop.close()
 
@@ -452,7 +452,7 @@ def test_a_thread_never_sees_half_a_txn_in_a_mirror(client: BlockingClient, monk
 
         monkeypatch.setattr(copy, "_count_child", stop_halfway)
         writes = client._object.transaction().delete("/tree/leaf").create("/tree/leaf", b"new")
-        client._loop.look(lambda: client._object.in_background(writes.commit))
+        client._loop.run_sync(lambda: client._object.in_background(writes.commit))
         assert is_halfway.wait(DEADLINE_S)
         monkeypatch.setattr(LoopThread, "start", lambda *arguments: (start(*arguments), is_asked.set()))
         try:

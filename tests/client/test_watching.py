@@ -141,7 +141,7 @@ def test_a_znode_that_is_gone_after_a_reconnect_is_told_once(table: WatchTable) 
     fire(table, CREATED, b"/app/a")
     fire(table, DELETED, b"/app/a")
     assert events(always) == [(CREATED, "/a"), (DELETED, "/a")]
-    table.note_retold()
+    table.on_set_watches_reply()
     for _ in range(2):
         fire(table, DELETED, b"/app/a")
     assert events(always) == [(DELETED, "/a")] * 2

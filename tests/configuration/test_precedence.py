@@ -98,7 +98,7 @@ def test_bitnamis_users_can_log_in_and_must() -> None:
     config, _ = load(None, {}, environ)
     found = authentication.load(config)
     assert found.sasl is not None and found.sasl.passwords == {"alice": "a", "bob": "s3cret"}
-    assert found.demanded_schemes == {"sasl"}
+    assert found.required_schemes == {"sasl"}
     assert "s3cret" not in repr(config)
     with pytest.raises(ConfigError, match="as many names are needed"):
         load(None, {}, {**environ, "ZOO_SERVER_USERS": "alice"})

@@ -89,7 +89,7 @@ def test_a_backup_with_its_history_ends_at_its_moment_though_the_segment_goes_on
     assert at < history.segments[-2].last_zxid
     written(tmp_path, zxid=at, with_history=True)
     with open_source(tmp_path / "backup") as ours, open_source(tmp_path / "data") as source:
-        assert (ours.facts.end.zxid, ours.facts.last_time_ms) == (at, source.time_ms_at(at))
+        assert (ours.info.end.zxid, ours.info.last_time_ms) == (at, source.time_ms_at(at))
         assert max(zxid for zxid, _ in ours.txns()) == at
     tree = restored(tmp_path, "backup")
     assert (tree.zxid, b"two" in tree.records[b"/app"], len(tree.children.get(b"/app", ()))) == (at, True, 0)
@@ -108,7 +108,7 @@ def test_nothing_later_than_its_moment_is_in_a_backup_with_its_history(tmp_path:
 def test_a_backup_is_looked_into_like_a_directory(tmp_path: Path, history: History) -> None:
     written(tmp_path, with_history=True)
     with open_source(tmp_path / "backup") as ours, open_source(tmp_path / "data") as source:
-        assert (ours.facts.kind, ours.facts.end, ours.facts.epochs) == ("backup", source.facts.end, source.facts.epochs)
+        assert (ours.info.kind, ours.info.end, ours.info.epochs) == ("backup", source.info.end, source.info.epochs)
         assert [zxid for zxid, _ in ours.txns()] == [zxid for zxid, _ in source.txns()]
         for zxid in (0, history.segments[3].last_zxid, history.tree.zxid):
             assert list(ours.view(zxid).znodes()) == list(source.view(zxid).znodes())
@@ -122,7 +122,7 @@ def test_a_backup_is_looked_into_like_a_directory(tmp_path: Path, history: Histo
 def test_each_part_of_a_backup_is_told_with_its_own_size(tmp_path: Path, history: History) -> None:
     written(tmp_path, with_history=True)
     with open_source(tmp_path / "backup") as source:
-        facts = source.facts
+        facts = source.info
     assert facts.total_bytes - facts.history_bytes == len(MAGIC)
     assert min(facts.log_used_bytes, *(image.size_bytes for image in facts.snapshots)) > 0
 
@@ -158,17 +158,17 @@ def test_what_a_member_had_written_and_nobody_may_have_agreed_on_is_said_in_the_
         found = written(tmp_path, "newest", with_history=with_history)
         assert (found.zxid, found.committed_zxid) == (end, end - 1)
         with open_source(tmp_path / "newest") as source:
-            assert (source.facts.committed_zxid, source.facts.is_committed) == (end - 1, False)
+            assert (source.info.committed_zxid, source.info.is_committed) == (end - 1, False)
     committed = written(tmp_path, "committed", zxid=end - 1)
     assert committed.committed_zxid == committed.zxid
     with open_source(tmp_path / "committed") as source:
-        assert source.facts.is_committed
+        assert source.info.is_committed
 
 
 def test_all_that_a_server_alone_has_written_is_committed(tmp_path: Path, history: History) -> None:
     assert written(tmp_path).committed_zxid == history.tree.zxid
     with open_source(tmp_path / "backup") as source:
-        assert source.facts.is_committed
+        assert source.info.is_committed
 
 
 def test_a_flipped_bit_anywhere_is_found_before_it_is_believed(tmp_path: Path, history: History) -> None:

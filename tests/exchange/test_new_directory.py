@@ -163,5 +163,5 @@ def test_clients_that_have_seen_later_zxids_can_come_back(tmp_path: Path) -> Non
     land(tmp_path, sorted(tree.records.items()), SESSIONS, tree.zxid, Epochs(5, 4), gives_up_later=True)
     store = Store.open(tmp_path)
     assert store.log.epochs == Epochs(1005, 4)
-    assert store.log.given_up == (tree.zxid, 1006 << 32)
+    assert store.log.discarded_zxids == (tree.zxid, 1006 << 32)
     store.close()

@@ -79,7 +79,7 @@ def test_without_a_sound_log_the_newest_sound_image_is_saved(made: Made, copy: P
     shutil.rmtree(copy / "tree")
     (copy / "log" / "data.mdb").write_bytes(b"\0" * 9000)
     with open_source(copy) as source:
-        newest = max(image.zxid for image in source.facts.snapshots)
+        newest = max(image.zxid for image in source.info.snapshots)
         done = repair(source, tmp_path / "new")
     assert done.landed.zxid == newest
     assert not done.left_out.is_all
@@ -121,6 +121,6 @@ def test_clients_that_have_seen_what_is_lost_can_come_back(copy: Path, tmp_path:
     with open_source(copy) as source:
         done = repair(source, tmp_path / "new")
     store = Store.open(tmp_path / "new")
-    after_zxid, before_zxid = store.log.given_up
+    after_zxid, before_zxid = store.log.discarded_zxids
     store.close()
     assert after_zxid == done.landed.zxid < before_zxid

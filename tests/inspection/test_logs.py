@@ -24,7 +24,7 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
 ) -> None:
     log = Log(tmp_path)
     log.append(history.fill(1, BIG))
-    while log.awaiting:  # until the table takes all, and the journal is written from its beginning again
+    while log.unflushed:  # until the table takes all, and the journal is written from its beginning again
         before = journal.read(log.path / "journal")
         log.append(history.fill(1, BIG))
     for _ in range(3):
@@ -33,7 +33,7 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     answers, read = [overtaken], journal.read
     monkeypatch.setattr(journal, "read", lambda path: answers.pop() if answers else read(path))
     stored = StoredLog(tmp_path)
-    assert (stored.troubles, stored.end.zxid, len(stored.awaiting)) == ([], history.tree.zxid, 3)
+    assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 3)
     stored.close()
     log.close()
 
@@ -45,7 +45,7 @@ def test_damage_in_the_journal_is_told_once(tmp_path: Path, history: History) ->
     file = tmp_path / "journal"
     file.write_bytes(flip(file.read_bytes(), 5000))
     stored = StoredLog(tmp_path)
-    [trouble] = stored.troubles
+    [trouble] = stored.problems
     assert "do not match their checksum" in trouble
     assert stored.end.zxid == 0
     stored.close()

@@ -67,7 +67,7 @@ def test_a_reader_sees_whole_states_only(tmp_path: Path) -> None:
                     before = [zxid for zxid, _ in source.txns()]
                     assert before == sorted(set(before))
                     assert source.damage == []
-                    assert source.facts.troubles == []
+                    assert source.info.problems == []
                     if view.zxid:
                         assert writer.digests[view.zxid] == view.digest
                     seen.add(view.zxid)

@@ -39,9 +39,9 @@ def files(root: Path) -> dict[Path, tuple[bytes, int]]:
 
 def test_the_facts_of_a_directory(made: Made) -> None:
     with open_source(made.root) as source:
-        facts = source.facts
+        facts = source.info
         assert facts.kind == "data directory"
-        assert facts.troubles == []
+        assert facts.problems == []
         assert (facts.start.zxid, facts.end.zxid) == (0, made.end)
         assert facts.reach == [Reach(0, made.end)]
         assert facts.has_segments
@@ -76,7 +76,7 @@ def test_a_directory_in_use_is_shown_and_its_holder_named(tmp_path: Path) -> Non
     store = Store.open(tmp_path / "data")
     recovered = store.recover()
     with open_source(tmp_path / "data") as source:
-        assert "pid" in source.facts.holder
+        assert "pid" in source.info.holder
         assert dict(source.view().znodes()) == recovered.tree.records
     store.close()
 
@@ -134,12 +134,12 @@ def test_a_time_that_lies_ahead_is_told_and_may_only_end_a_span(made: Made) -> N
             source.resolve(ahead)
         with pytest.raises(StorageError, match="is in the future: it is"):
             source.resolve_since(ahead)
-        assert source.resolve_until(ahead) == source.resolve("now") == source.facts.end.zxid
+        assert source.resolve_until(ahead) == source.resolve("now") == source.info.end.zxid
 
 
 def test_now_is_the_newest_txn_though_a_clock_was_years_ahead_at_first(made: Made) -> None:
     with open_source(made.root) as source:
-        source.facts.first_time_ms = START_MS * 2
+        source.info.first_time_ms = START_MS * 2
         assert source.resolve("now") == made.end
 
 
@@ -169,8 +169,8 @@ def test_a_snapshot_stands_for_itself(made: Made) -> None:
     zxid = int(path.name, 16)
     for place in (path, path / "data.mdb"):
         with open_source(place) as source:
-            assert source.facts.kind == "snapshot"
-            assert source.facts.reach == [Reach(zxid, zxid)]
+            assert source.info.kind == "snapshot"
+            assert source.info.reach == [Reach(zxid, zxid)]
             assert dict(source.view().znodes()) == made.states[zxid]
             assert list(source.txns()) == []
             with pytest.raises(StorageError, match="no log here"):
@@ -184,7 +184,7 @@ def test_a_log_elsewhere_is_found_where_it_is_named(tmp_path: Path, made: Made) 
     with open_source(tmp_path / "data", log_directory=tmp_path / "logs") as source:
         assert dict(source.view().znodes()) == made.states[made.end]
     with open_source(tmp_path / "data") as source:
-        assert "--log-directory" in source.facts.troubles[0]
+        assert "--log-directory" in source.info.problems[0]
         assert dict(source.view().znodes()) == made.states[source.view().zxid]
 
 
@@ -194,7 +194,7 @@ def test_a_log_of_another_directory_is_told(tmp_path: Path, made: Made) -> None:
     shutil.rmtree(tmp_path / "data" / "log")
     shutil.copytree(tmp_path / "other" / "log", tmp_path / "data" / "log")
     with open_source(tmp_path / "data") as source:
-        assert any("belongs to another data directory" in trouble for trouble in source.facts.troubles)
+        assert any("belongs to another data directory" in trouble for trouble in source.info.problems)
 
 
 def test_what_only_the_journal_has_is_shown_like_all_else_beside_a_server_and_after_a_crash(tmp_path: Path) -> None:
@@ -204,8 +204,8 @@ def test_what_only_the_journal_has_is_shown_like_all_else_beside_a_server_and_af
 
     def look() -> None:
         with open_source(tmp_path) as source:
-            assert (source.facts.has_segments, source.facts.awaiting) == (True, 2)
-            assert source.facts.end.zxid == history.tree.zxid
+            assert (source.info.has_segments, source.info.awaiting) == (True, 2)
+            assert source.info.end.zxid == history.tree.zxid
             assert dict(source.view().znodes()) == history.tree.records
             assert [zxid for zxid, _ in source.txns()][-1] == history.tree.zxid
 
@@ -226,8 +226,8 @@ def test_a_tree_from_elsewhere_has_no_past_in_the_log(tmp_path: Path) -> None:
     store.checkpoint.replace_by(incoming.path)  # and the power goes before the log is restarted
     store.close()
     with open_source(tmp_path) as source:
-        assert "came from elsewhere" in source.facts.troubles[0]
-        assert source.facts.reach == [Reach(mark.zxid, mark.zxid)]
+        assert "came from elsewhere" in source.info.problems[0]
+        assert source.info.reach == [Reach(mark.zxid, mark.zxid)]
         assert dict(source.view().znodes()) == other.tree.records
 
 
@@ -238,7 +238,7 @@ def test_a_purged_log_reaches_back_to_the_oldest_image_and_older_images_stand_al
     store.log.drop_before(second, at_most=100)
     store.close()
     with open_source(made.root) as source:
-        assert source.facts.reach == [Reach(first, first), Reach(second, made.end)]
+        assert source.info.reach == [Reach(first, first), Reach(second, made.end)]
         assert dict(source.view(first).znodes()) == made.states[first]
         with pytest.raises(StorageError, match="cannot be seen any more"):
             source.view(first + 1)
@@ -298,7 +298,7 @@ def test_what_is_no_source_is_named(tmp_path: Path, made: Made) -> None:
     with pytest.raises(StorageError, match="the snapshots of a data directory"):
         open_source(made.root / "snapshots")
     with open_source(made.root / "format") as source:
-        assert source.facts.end.zxid == made.end
+        assert source.info.end.zxid == made.end
 
 
 def test_a_new_directory_holds_the_four_reserved_znodes(tmp_path: Path) -> None:
@@ -329,8 +329,8 @@ def test_an_image_of_an_older_zkstore_without_counts_is_read(tmp_path: Path) -> 
         view = source.view()
         assert view.counts is None
         assert view.count().znodes == 5
-        assert source.facts.checkpoint is not None
-        assert (source.facts.checkpoint.znodes, source.facts.checkpoint.data_bytes) == (5, None)
+        assert source.info.checkpoint is not None
+        assert (source.info.checkpoint.znodes, source.info.checkpoint.data_bytes) == (5, None)
 
 
 def test_what_an_ensemble_may_yet_give_up_is_known(tmp_path: Path) -> None:
@@ -340,8 +340,8 @@ def test_what_an_ensemble_may_yet_give_up_is_known(tmp_path: Path) -> None:
     store.append(history.fill(3))
     store.close()
     with open_source(tmp_path) as source:
-        assert source.facts.ensemble_id == bytes(range(16)).hex()
-        assert source.facts.committed_zxid == history.segments[-1].digest_zxid == source.facts.end.zxid - 1
+        assert source.info.ensemble_id == bytes(range(16)).hex()
+        assert source.info.committed_zxid == history.segments[-1].digest_zxid == source.info.end.zxid - 1
 
 
 def test_what_an_observer_of_apaches_has_from_a_leader_in_step_is_committed(tmp_path: Path) -> None:
@@ -349,13 +349,13 @@ def test_what_an_observer_of_apaches_has_from_a_leader_in_step_is_committed(tmp_
     store.recover()
     store.log.set_ensemble_id(bytes(range(16)))
     store.log.set_epochs(Epochs(5, 5))
-    store.log.set_settled_epoch(5)
+    store.log.set_committed_epoch(5)
     store.append(history.fill(3))
     with open_source(tmp_path) as source:
-        assert source.facts.is_committed
+        assert source.info.is_committed
     store.log.set_epochs(Epochs(6, 5))  # what the next leader sends may yet be taken back
     with open_source(tmp_path) as source:
-        assert not source.facts.is_committed
+        assert not source.info.is_committed
     store.close()
 
 
@@ -364,7 +364,7 @@ def test_who_looks_before_a_gap_is_told_where_that_is(tmp_path: Path) -> None:
     earlier = tmp_path / "data" / "past-2026-11-24T20-45-12"
     earlier.mkdir()
     with open_source(purged.root) as source:
-        assert source.facts.pasts == [earlier]
+        assert source.info.pasts == [earlier]
         with pytest.raises(StorageError, match=f"cannot be seen any more: .* is in {earlier}"):
             source.view(1)
         with pytest.raises(StorageError, match=f"is before the start of the history: .* is in {earlier}"):

@@ -178,7 +178,7 @@ def test_a_view_ends_where_the_log_is_damaged(tmp_path: Path) -> None:
     with open_source(made.root) as source:
         view = source.view()
         assert dict(view.znodes()) == made.states[view.zxid]
-        assert source.facts.troubles
+        assert source.info.problems
     made = make(tmp_path / "other")
     flip_in_file(made.root / "log" / "data.mdb", b"again 50")
     with open_source(made.root) as source:
@@ -191,7 +191,7 @@ def test_a_view_ends_where_the_log_is_damaged(tmp_path: Path) -> None:
 def test_a_zxid_that_history_does_not_reach_is_refused(tmp_path: Path) -> None:
     made = make(tmp_path / "data", purges=True)
     with open_source(made.root) as source:
-        first = source.facts.start.zxid
+        first = source.info.start.zxid
         assert dict(source.view(first).znodes()) == made.states[first]
         with pytest.raises(StorageError, match="cannot be seen any more: history covers 0x"):
             source.view(first - 1)

@@ -333,7 +333,7 @@ def test_a_watch_that_moves_between_servers_loses_nothing(ensemble: Ensemble) ->
             kazoo.retry(kazoo.ensure_path, f"/w/n{number}")
         kazoo.retry(kazoo.sync, "/w")
         with open_source(ensemble.servers[ensemble.leader()].data_dir) as source:
-            end = source.facts.end.zxid
+            end = source.info.end.zxid
             found, _, _ = walk.events(source.segments(after, end), after, end, b"/w", None, 1 << 30)
         expected.extend((kind, path.decode(), zxid) for zxid, _, kind, path in found)
 

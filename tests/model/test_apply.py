@@ -232,7 +232,7 @@ def test_a_long_parents_data_is_not_copied_for_each_child(tree: Tree) -> None:
     owned = tuple(b"/p/%d" % number for number in range(9))
     apply.apply_segment(tree, 6, [SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p", LONG, 1)])
     before, stat = tree.records[b"/p"], tree.stat(b"/p")
-    tree.late_counts.keep()
+    tree.late_counts.begin()
     for zxid, path in enumerate(owned, 7):
         apply.create(tree, zxid, create(path, owner=SESSION))
     apply.close_session(tree, 16, CloseSessionTxn(CLOSE_SESSION, SESSION, 0, 0, owned[1:] + owned[:1]))

@@ -92,7 +92,7 @@ class World:
         held, self._held = self._held, []
         for zxid in held:
             self.replica.commit_to(zxid)
-            self.replica.settle()
+            self.replica.resume_clients()
         self.port.settle()
 
     def turn(self) -> None:

@@ -115,7 +115,7 @@ async def test_a_server_may_move_to_another_port_and_keeps_its_connections(three
     accepted = await three.link(1, 2)
     late = Server(4)
     late.port.set_members({1: [moved[0].socket.getsockname()]})
-    three[1].port.greeting.admits = lambda server_id: server_id == 4
+    three[1].port.admission.admits = lambda server_id: server_id == 4
     await three.start(late)
     three.tell(4, 1, vote(4))
     three.tell(2, 1, vote(2))

@@ -89,7 +89,7 @@ async def test_who_hangs_up_without_a_word_may_want_to_be_spoken_to_otherwise() 
     link, reasons = await ask(hang_up)
     assert link is None
     assert "sslQuorum" in reasons and "quorum.auth.enableSasl" in reasons
-    _, reasons = await ask(hang_up, proof=Proof(is_enough=True))
+    _, reasons = await ask(hang_up, proof=Proof(were_accepted=True))
     assert reasons.endswith("closes the connection without an answer: it does not lead")
 
 

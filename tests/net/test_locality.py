@@ -23,10 +23,10 @@ CURL = {"user-agent": "curl/8.5.0"}
     [
         ("abc", ["old", "abc"], {}, "127.0.0.1", Locality.OWNER),
         ("abc", ["abc"], {}, "::1", Locality.OWNER),
-        ("abc", ["abc"], {}, "192.0.2.7", Locality.STRANGER),
-        ("abc", ["abc"], {"x-forwarded-for": "192.0.2.7"}, "127.0.0.1", Locality.STRANGER),
-        ("abc", ["ab", "äbc", "\ud800"], {}, "127.0.0.1", Locality.STRANGER),
-        ("", [""], {}, "127.0.0.1", Locality.STRANGER),
+        ("abc", ["abc"], {}, "192.0.2.7", Locality.UNTRUSTED),
+        ("abc", ["abc"], {"x-forwarded-for": "192.0.2.7"}, "127.0.0.1", Locality.UNTRUSTED),
+        ("abc", ["ab", "äbc", "\ud800"], {}, "127.0.0.1", Locality.UNTRUSTED),
+        ("", [""], {}, "127.0.0.1", Locality.UNTRUSTED),
     ],
 )
 async def test_the_token_counts_from_loopback_and_not_through_a_proxy(
@@ -43,7 +43,7 @@ async def test_curl_itself_is_local_and_a_relay_that_passes_its_request_on_is_no
             direct, of_curl = server.accept()
             with direct, socket.create_connection(("127.0.0.1", port)) as relay:
                 assert await locality.over_http("abc", [], CURL, of_curl, port) is Locality.LOCAL
-                assert await locality.over_http("abc", [], CURL, relay.getsockname(), port) is Locality.STRANGER
+                assert await locality.over_http("abc", [], CURL, relay.getsockname(), port) is Locality.UNTRUSTED
 
 
 @pytest.mark.skipif(shutil.which("curl") is None or os.geteuid() != 0, reason="only root can be another user")
@@ -53,7 +53,7 @@ async def test_another_users_curl_is_a_stranger() -> None:
         with subprocess.Popen(["curl", "-qs", "--noproxy", "*", f"http://127.0.0.1:{port}/"], user=65534):
             accepted, of_curl = server.accept()
             with accepted:
-                assert await locality.over_http("abc", [], CURL, of_curl, port) is Locality.STRANGER
+                assert await locality.over_http("abc", [], CURL, of_curl, port) is Locality.UNTRUSTED
 
 
 @pytest.mark.parametrize(

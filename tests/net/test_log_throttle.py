@@ -12,22 +12,22 @@ from zkstore.net.log_throttle import LINE_EVERY_MS, Repetition
 
 def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None:
     lines = Repetition()
-    assert [lines.may_say("full", now_ms) for now_ms in (0, 0, 10, 999)] == [True, False, False, False]
-    assert lines.may_say("slow", 10)
+    assert [lines.should_log("full", now_ms) for now_ms in (0, 0, 10, 999)] == [True, False, False, False]
+    assert lines.should_log("slow", 10)
     assert lines.due(999) == []
     assert lines.due(1_000) == [("full", 3)]
-    assert not lines.may_say("full", 1_500), "the line with the count was the one of this second"
+    assert not lines.should_log("full", 1_500), "the line with the count was the one of this second"
     assert lines.due(2_000) == [("full", 1)]
     assert lines.due(3_000) == []
-    assert lines.may_say("full", 3_000)
+    assert lines.should_log("full", 3_000)
 
 
 def test_what_is_not_said_any_more_is_forgotten() -> None:
     lines = Repetition()
     for number in range(1_000):
-        lines.may_say(str(number), 0)
+        lines.should_log(str(number), 0)
     assert lines.due(LINE_EVERY_MS) == []
-    assert all(lines.may_say(str(number), LINE_EVERY_MS) for number in range(1_000))
+    assert all(lines.should_log(str(number), LINE_EVERY_MS) for number in range(1_000))
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 700)), max_size=100))
@@ -41,7 +41,7 @@ def test_lines_and_counts_add_up_and_come_once_a_second(steps: list[tuple[str, i
         for late, count in lines.due(now_ms):
             written[late].append(now_ms)
             told += count
-        if lines.may_say(what, now_ms):
+        if lines.should_log(what, now_ms):
             written[what].append(now_ms)
             told += 1
     told += sum(count for _, count in lines.due(now_ms + LINE_EVERY_MS))

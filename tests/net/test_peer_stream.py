@@ -82,16 +82,16 @@ async def test_nothing_is_read_while_somebody_is_full(autojump_clock: trio.testi
 
 async def test_what_the_system_takes_is_sent_at_once_and_nothing_after_the_end() -> None:
     async with listening() as (peer_stream, _, far, has_ended):
-        assert peer_stream.say(b"some") == 4
+        assert peer_stream.try_send(b"some") == 4
         assert far.recv(10) == b"some"
-        while peer_stream.say(bytes(1 << 16)):
+        while peer_stream.try_send(bytes(1 << 16)):
             pass
         far.recv(1 << 22)
-        assert peer_stream.say(b"more") == 4
+        assert peer_stream.try_send(b"more") == 4
         far.shutdown(socket.SHUT_WR)
         peer_stream.turn()
         await has_ended.wait()
-        assert peer_stream.say(b"some") == 0
+        assert peer_stream.try_send(b"some") == 0
 
 
 async def test_it_ends_with_the_other_side() -> None:

@@ -33,7 +33,7 @@ class Browser:
         self._address = address
         self.cookie = ""
         near = Locality.OWNER if opened.sessions is None else Locality.LOCAL  # Files are for their owner alone.
-        self.locality = near if address == "127.0.0.1" else Locality.STRANGER
+        self.locality = near if address == "127.0.0.1" else Locality.UNTRUSTED
 
     async def ask(self, question: str, /, **query: Any) -> Any:
         """The value of an answer to a question, or of the error."""
@@ -61,7 +61,7 @@ class Browser:
         request = Request(method, path, query, headers, pieces(), self._address, port=1, locality=self.locality)
         route = self._routes.find(method, path)
         assert len(body) <= route.body_bytes_max, "the server would refuse it"
-        response = await route.answer(request)
+        response = await route.handle(request)
         self.cookie = response.headers.get("Set-Cookie", self.cookie).partition(";")[0]
         return response
 

@@ -45,7 +45,7 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
 
 def stream_of(live: Live) -> Stream:
     """A stranger's, which looks only when the test says so."""
-    return Stream(PageReader(live.opened.page.trees, HistoryAsker(()), sees_people=False), str)
+    return Stream(PageReader(live.opened.page.trees, HistoryAsker(()), sees_sessions=False), str)
 
 
 async def told_at_once(stream: Stream) -> list[object]:
@@ -94,7 +94,7 @@ async def test_a_change_is_told_though_one_part_of_the_page_has_read_it_already(
         stream = stream_of(live)
         stream.show({"/a": None})
         await live.client.create("/a")
-        stream.show({"/a": values.mark(live.opened.page.trees.now().get(b"/a"))})
+        stream.show({"/a": values.mark(live.opened.page.trees.current().get(b"/a"))})
         assert await told_at_once(stream) == [{"path": "/a", "what": "created"}]
 
 

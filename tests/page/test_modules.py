@@ -61,7 +61,7 @@ def _answer(path: str, answers: dict[str, bytes], **headers: str) -> Response:
 
     routes = {route.path: route for route in web_page.routes(first_answers)}
     named = {name.replace("_", "-"): text for name, text in headers.items()}
-    return trio.run(routes[path].answer, Request("GET", path, {}, named, None, "127.0.0.1"))  # type: ignore[arg-type]
+    return trio.run(routes[path].handle, Request("GET", path, {}, named, None, "127.0.0.1"))  # type: ignore[arg-type]
 
 
 def _text(response: Response) -> str:

@@ -89,7 +89,7 @@ async def test_what_is_closed_at_the_client_port_is_closed_here_until_a_log_in(t
 
 
 def is_let_in(view: ServerView, identities: list[Identity]) -> bool:
-    return Rights(view, Request("GET", "/", {}, {}, None, "10.0.0.7"), identities).is_let_in
+    return Rights(view, Request("GET", "/", {}, {}, None, "10.0.0.7"), identities).is_admitted
 
 
 async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> None:
@@ -117,7 +117,7 @@ async def test_where_clients_need_a_certificate_strangers_see_nothing_without(tm
     async with live_page(tmp_path / "data") as live:
         stranger = live.browser("10.0.0.7")
         assert "error" not in await stranger.ask("children", path="/")
-        live.view.moved(replace(live.view.config(), client_port=None, secure_client_port=2281))
+        live.view.update_config(replace(live.view.config(), client_port=None, secure_client_port=2281))
         assert (await stranger.ask("children", path="/"))["kind"] == "NoAuth"
         assert (await stranger.order("login", scheme="digest", user="alice", password="pw"))["kind"] == "AuthFailed"
         curl = live.browser()
@@ -387,7 +387,7 @@ async def test_an_export_finds_its_moment_while_nobody_else_reads_files(
         resolve = trees.resolve
 
         def watched(moment: str) -> int:
-            are_alone.append(trees.reading_files.locked())
+            are_alone.append(trees.file_lock.locked())
             return resolve(moment)
 
         monkeypatch.setattr(trees, "resolve", watched)

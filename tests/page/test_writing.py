@@ -206,8 +206,8 @@ async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkey
     async with live_page(tmp_path / "data") as live:
         page = live.opened.page
         assert live.opened.sessions is not None
-        client = await live.opened.sessions.client(page.visitors.welcome(), ("127.0.0.1", 1))
-        with page.at_work(client):
+        client = await live.opened.sessions.client(page.visitors.create(), ("127.0.0.1", 1))
+        with page.keep_session_open(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None
         with trio.fail_after(DEADLINE_S):

@@ -45,7 +45,7 @@ def may_read(asker: HistoryAsker, record: bytes) -> bool:
 def test_what_is_shown_may_be_read_then_and_today_and_is_the_same_znode(
     asker: HistoryAsker, zxid: int, then: bytes | None, today: bytes | None
 ) -> None:
-    is_shown = asker.sight(zxid, then, today) is Sight.SHOWN
+    is_shown = asker.visibility(zxid, then, today) is Sight.VISIBLE
     if then is None or today is None:
         assert not is_shown
     else:
@@ -57,9 +57,9 @@ def test_whether_a_hidden_znode_was_ever_there_cannot_be_told(
     asker: HistoryAsker, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if today is None or records.stat_of(today).czxid > zxid:
-        there, never = (asker.sight(zxid, each, today) for each in (then, None))
-        assert there is never is not Sight.SHOWN
-        assert not asker.names_child(zxid, today)
+        there, never = (asker.visibility(zxid, each, today) for each in (then, None))
+        assert there is never is not Sight.VISIBLE
+        assert not asker.may_list_child(zxid, today)
 
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES)
@@ -67,15 +67,15 @@ def test_a_caller_that_may_not_read_a_znode_today_is_always_refused_in_the_same_
     asker: HistoryAsker, zxid: int, then: bytes | None, today: bytes
 ) -> None:
     if not may_read(asker, today):
-        assert asker.sight(zxid, then, today) is Sight.CLOSED
+        assert asker.visibility(zxid, then, today) is Sight.FORBIDDEN
 
 
 @given(ZXIDS, ZNODES | some.none(), ZNODES | some.none())
 def test_the_user_super_sees_all_that_was_there(zxid: int, then: bytes | None, today: bytes | None) -> None:
-    assert (SUPER_USER.sight(zxid, then, today) is Sight.SHOWN) == (then is not None)
-    assert SUPER_USER.names_child(zxid, today)
+    assert (SUPER_USER.visibility(zxid, then, today) is Sight.VISIBLE) == (then is not None)
+    assert SUPER_USER.may_list_child(zxid, today)
     assert then is None or SUPER_USER.may_copy(zxid, then, today)
-    assert SUPER_USER.hears(zxid, b"/a", b"/", lambda _: today, lambda _: ())
+    assert SUPER_USER.may_see_event(zxid, b"/a", b"/", lambda _: today, lambda _: ())
 
 
 @given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
@@ -83,7 +83,7 @@ def test_what_may_be_copied_is_shown_and_its_acl_would_be_too(
     asker: HistoryAsker, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if asker.may_copy(zxid, then, today):
-        assert asker.sight(zxid, then, today) is Sight.SHOWN
+        assert asker.visibility(zxid, then, today) is Sight.VISIBLE
         acl = records.acl_of(then)
         may_administer = asker.skips_acls or acls.allows(acl, acls.ADMIN, asker.identities)
         assert may_administer or acls.redact(acl) == acl
@@ -98,7 +98,7 @@ def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
 
     def hears(parent_today: bytes, parent_then: tuple[Acl, ...], child: bytes = today) -> bool:
         tree = {b"/a": parent_today, b"/a/b": child}
-        return asker.hears(zxid, b"/a/b", b"/a", tree.get, {b"/a": parent_then}.get)
+        return asker.may_see_event(zxid, b"/a/b", b"/a", tree.get, {b"/a": parent_then}.get)
 
     closed_parent = records.make(b"", records.stat_of(parent), closed)
     assert asker.skips_acls or not (hears(parent, closed) or hears(closed_parent, before))
@@ -109,7 +109,7 @@ def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
 def test_where_no_acls_are_checked_what_is_gone_stays_gone() -> None:
     anybody = HistoryAsker((HERE,), skips_acls=True)
     closed = znode(1, (Acl(acls.ALL, "digest", "alice:x"),))
-    assert anybody.sight(1, closed, closed) is Sight.SHOWN
-    assert anybody.sight(1, closed, None) is Sight.ABSENT
-    assert anybody.sight(1, closed, znode(2, OPEN_ACL)) is Sight.ABSENT
+    assert anybody.visibility(1, closed, closed) is Sight.VISIBLE
+    assert anybody.visibility(1, closed, None) is Sight.ABSENT
+    assert anybody.visibility(1, closed, znode(2, OPEN_ACL)) is Sight.ABSENT
     assert not anybody.is_super

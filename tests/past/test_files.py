@@ -20,7 +20,7 @@ def test_between_two_epochs_the_tree_is_as_it_was_before(tmp_path: Path) -> None
         for zxid in (5, before + 5, before, 2 * EPOCH, made.end):
             view, then = files.view(zxid), max(each for each in made.states if each <= zxid)
             assert (view.zxid, dict(view.znodes())) == (then, made.states[then])
-            files.demand_sound(view)
+            files.check_intact(view)
     finally:
         files.close()
 

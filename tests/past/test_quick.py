@@ -74,10 +74,10 @@ async def test_a_quick_tree_is_what_the_whole_tree_has(
         zxids = list(range(1, trees.end_zxid, 3))
         luck.shuffle(zxids)
         for zxid in zxids:
-            base_zxid = base_of(trees.source().facts, zxid)
+            base_zxid = base_of(trees.source().info, zxid)
             base = trees.at(f"{base_zxid:#x}")
             trail = trails.setdefault(base_zxid, Trail(lambda base=base: base, files.segments))
-            whole, quick = trees.at(f"{zxid:#x}"), QuickTree(zxid, trees.now, refuse, growth, trail)
+            whole, quick = trees.at(f"{zxid:#x}"), QuickTree(zxid, trees.current, refuse, growth, trail)
             for path in luck.sample([b"/", *map(str.encode, PATHS)], 6):
                 if luck.random() < 0.5:
                     assert quick.get(path) == whole.get(path), (zxid, path)
@@ -101,7 +101,7 @@ async def test_the_past_of_a_quota_is_not_what_is_counted_today(tmp_path: Path) 
         assert (await client.get(stats))[0] != counted
     trees = Trees(tmp_path / "data", None, None)
     try:
-        then, path = trees.quick(f"{stat.czxid:#x}"), stats.encode()
+        then, path = trees.partial_at(f"{stat.czxid:#x}"), stats.encode()
         assert records.data_of(then.get(path)) == counted
         assert then.names(b"/zookeeper/quota/app") == [b"zookeeper_limits", b"zookeeper_stats"]
         assert then.names(b"/app") == []
@@ -121,9 +121,9 @@ async def with_two_children(live: Live) -> str:
 async def test_what_is_deleted_while_somebody_looks_at_the_past_stays_in_it(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         then, trees = await with_two_children(live), live.opened.page.trees
-        assert records.stat_of(trees.quick(then).get(b"/app")).num_children == 2
+        assert records.stat_of(trees.partial_at(then).get(b"/app")).num_children == 2
         await live.client.delete("/app/one")
-        assert trees.quick(then).names(b"/app") == [b"one", b"two"]
+        assert trees.partial_at(then).names(b"/app") == [b"one", b"two"]
 
 
 async def test_children_that_go_while_they_are_counted_are_counted(
@@ -133,7 +133,7 @@ async def test_children_that_go_while_they_are_counted_are_counted(
         then, trees = await with_two_children(live), live.opened.page.trees
         children = TreeInMemory.children
         monkeypatch.setattr(TreeInMemory, "children", lambda tree, path: list(children(tree, path))[1:])
-        assert trees.quick(then).get(b"/app") == trees.at(then).get(b"/app")
+        assert trees.partial_at(then).get(b"/app") == trees.at(then).get(b"/app")
 
 
 async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Path) -> None:
@@ -151,11 +151,11 @@ async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Pat
             return files.segments(after_zxid, end_zxid)
 
         trail = Trail(lambda: trees.at("0x0"), segments)
-        trail.follow([b"/app"], then)
+        trail.trace([b"/app"], then)
         with pytest.raises(StorageError, match="not now"):
-            trail.follow([b"/app"], trees.end_zxid)
-        trail.follow([], trees.end_zxid)
-        trail.follow([b"/app"], trees.end_zxid)
+            trail.trace([b"/app"], trees.end_zxid)
+        trail.trace([], trees.end_zxid)
+        trail.trace([b"/app"], trees.end_zxid)
         assert trail.record(b"/app", then) == trees.at(f"{then:#x}").get(b"/app")
         files.close()
 
@@ -179,7 +179,7 @@ async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
             if number == 2:  # its end goes while the log is read
                 monkeypatch.setattr(Source, "segments", lambda *_: ())
             trail = Trail(base, files.segments)
-            quick = QuickTree(whole.zxid, trees.now, lambda: whole, GrownZnodes(0), trail)
+            quick = QuickTree(whole.zxid, trees.current, lambda: whole, GrownZnodes(0), trail)
             assert quick.names(b"/app") == [b"one", b"two"]
             assert quick.get(b"/") == whole.get(b"/")
         files.close()

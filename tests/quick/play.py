@@ -121,7 +121,7 @@ class Play:
     def _replica(self, server_id: int, audits: bool, settings: dict[str, Any]) -> Replica:
         chosen = ReplicaSettings(server_id=server_id, **settings)
         replica = Replica(_tree(), chosen, now_ms=1_000, time_ms=1 << 40, last_crc=0, make_password=partial(bytes, 16))
-        replica.remember = self.lookups.append
+        replica.read_history = self.lookups.append
         if audits:
             replica.audit = Audit()
         return replica
@@ -144,7 +144,7 @@ class Play:
         for step in self._random.choices(list(weights), list(weights.values()), k=count):
             step()
             for replica in self.replicas:
-                replica.settle()
+                replica.resume_clients()
             yield step.__name__
         self.finish()
         yield "the end"
@@ -156,7 +156,7 @@ class Play:
         self.guests = [guest for guest in self.guests if guest.conversation.state is not ConversationState.ENDED][-5:]
         session_id = random.choice(self.guests).conversation.session_id if self.guests and self._is_odd() else 0
         replica = replica or random.choice(self.replicas)
-        conversation = replica.converse((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
+        conversation = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
         if self._is_odd():
             conversation.unsent_bytes_max = 400
         guest = Guest(replica, conversation)
@@ -186,7 +186,7 @@ class Play:
     def _read(self) -> None:
         """As the port does when all has been sent."""
         while self.lookups:
-            self.lookups.popleft().answer(0, b"the past")
+            self.lookups.popleft().reply(0, b"the past")
         for guest in self.guests:
             conversation = guest.conversation
             if self._random.random() < 0.8:
@@ -218,7 +218,7 @@ class Play:
                 *others, last = message.forwards
                 changes: dict[str, Any] = self._random.choice(({"xid": 1 << 40}, {"xid": 1 << 63}, {"port": 1}))
                 message = message._replace(forwards=(*others, last._replace(**changes)))
-            self.leading.take(_LINK, _LEARNER_ID, message)
+            self.leading.on_message(_LINK, _LEARNER_ID, message)
 
     def _learn(self) -> None:
         while self.down.sent and self.learner is not None and self.learning is not None:
@@ -228,7 +228,7 @@ class Play:
             elif isinstance(message, list):
                 self.learner.learn(*message)
             else:
-                self.learning.take(message)
+                self.learning.on_message(message)
 
     def finish(self) -> None:
         """All that is under way comes to its end."""
@@ -248,15 +248,15 @@ class Play:
     def _upset(self) -> None:
         kind = self._random.randrange(5)
         if kind == 0:
-            self._random.choice(self.guests).conversation.lost()
+            self._random.choice(self.guests).conversation.on_socket_closed()
         elif kind == 1:
-            self.leader.postpone(500)
+            self.leader.extend_sessions(500)
         elif kind == 2:
             self.leader.is_memory_tight = not self.leader.is_memory_tight
-            self.leading.heed_memory()
+            self.leading.on_memory_changed()
         elif kind == 3 and self.learner is None:
             self.sealed.clear()
-            self.leading.lose_proposals()
+            self.leading.abort_proposals()
         else:
             self._connect()
 

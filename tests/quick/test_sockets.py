@@ -69,7 +69,7 @@ def story(seed: int) -> list[object]:
                 talk = each.conversation
                 unsent = b"".join(talk.out)[each.sent_bytes :]
                 assert len(unsent) == talk.out_bytes
-                told.append((unsent, talk.state, talk.inbox, talk.sent, each.interest, each.says_no_more))
+                told.append((unsent, talk.state, talk.inbox, talk.sent, each.interest, each.is_half_closed))
         told.append((world.replica.figures.connections_lost, world.replica.tree.digest))
     return told
 
@@ -124,14 +124,14 @@ def test_a_reset_just_before_the_receive_is_reported_and_not_taken_for_an_end_of
 def test_python_sends_where_anything_is_special(passes: Passes) -> None:
     with port_with(9) as (_, clients, connections):
         for each in connections:
-            each.conversation.put(b"one")
-            each.conversation.put(b"two")
+            each.conversation.send_frame(b"one")
+            each.conversation.send_frame(b"two")
         tls, draining, waiting, begun, paused, ended, long, plain, unknown = connections
         channel: Any = object()
         tls.channel, draining.draining_until_ms, waiting.interest, begun.sent_bytes = channel, 1, IN | OUT, 1
         paused.conversation.paused = True
         ended.conversation.end(None)
-        long.conversation.put(bytes(limits.RECEIVE_BYTES))
+        long.conversation.send_frame(bytes(limits.RECEIVE_BYTES))
         known = {each.conversation: each for each in connections if each is not unknown}
         assert passes.send_all([each.conversation for each in connections], known) == connections[:7]
         assert (clients[7].recv(9), plain.conversation.out, plain.conversation.out_bytes) == (b"onetwo", [], 0)

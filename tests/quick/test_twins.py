@@ -63,7 +63,7 @@ def low_limits() -> Iterator[None]:
 
 def play_twins(seed: int | str, count: int = 50, **how: Any) -> None:
     quick, plain = Play(seed, compiled=True, **how), Play(seed, compiled=False, **how)
-    assert quick.leader.passes is not None and plain.leader.passes is None
+    assert quick.leader.extension is not None and plain.leader.extension is None
     for number, (step, _) in enumerate(zip(quick.steps(count), plain.steps(count), strict=True)):
         try:
             assert_alike(quick.state(), plain.state(), EXCUSES)

@@ -227,7 +227,7 @@ class Client(Verbs[Answer]):
 
     def __init__(self, world: World, host: str, port: int) -> None:
         self.world = world
-        self.conversation: Conversation = world.replica.converse((host, port))
+        self.conversation: Conversation = world.replica.open_connection((host, port))
         self.send = Sending(self)
         self.session_id = 0
         self.password = bytes(16)
@@ -296,7 +296,7 @@ class Client(Verbs[Answer]):
 
     def vanish(self) -> None:
         """The connection breaks."""
-        self.conversation.lost()
+        self.conversation.on_socket_closed()
 
     # --- requests ---------------------------------------------------------------------------------
 

@@ -33,7 +33,7 @@ def replica() -> Replica:
 
 @pytest.fixture
 def conversation(replica: Replica) -> Conversation:
-    return replica.converse(("127.0.0.1", 4000))
+    return replica.open_connection(("127.0.0.1", 4000))
 
 
 def exchange(replica: Replica, conversation: Conversation, request: str) -> str:
@@ -43,7 +43,7 @@ def exchange(replica: Replica, conversation: Conversation, request: str) -> str:
     assert isinstance(leading, Leading)
     while sealed := leading.next_segment():
         replica.commit_to(sealed.last_zxid)
-        replica.settle()
+        replica.resume_clients()
     answer = b"".join(conversation.out).hex()
     conversation.out.clear()
     return answer

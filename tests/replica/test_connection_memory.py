@@ -31,7 +31,7 @@ def world() -> World:
 
 def limited() -> World:
     world = World()
-    world.replica.memory.limit(limits.CONNECTIONS_PARTS_MIN * HELD_MAX, room_bytes=1 << 30)
+    world.replica.memory.set_limit(limits.CONNECTIONS_PARTS_MIN * HELD_MAX, room_bytes=1 << 30)
     owner = world.client()
     owner.create(b"/long", LONG)
     owner.create(b"/grows")
@@ -221,9 +221,9 @@ def test_a_mirror_without_memory_is_throttled_and_opens_when_there_is_room_again
     fill_with_watches(client)
     xid = client.request(MIRROR, opening(1, b"/quiet"))
     assert [(answer.xid, answer.code) for answer in client.answers()] == [(xid, THROTTLED)]
-    assert not world.replica.mirrors.feeds
+    assert not world.replica.mirrors.streams
     other.request(MIRROR, opening(1, b"/quiet"))
-    assert list(world.replica.mirrors.feeds) == [b"/quiet"]
+    assert list(world.replica.mirrors.streams) == [b"/quiet"]
 
 
 def test_an_answer_that_does_not_fit_is_refused_and_the_connection_goes_on(world: World) -> None:
@@ -263,28 +263,28 @@ def test_the_address_that_holds_the_most_yields_however_it_spreads_its_load(worl
 
 def test_idle_connections_are_refused_before_they_cost_others_theirs(world: World) -> None:
     memory, accepted = world.replica.memory, []
-    while memory.refusal(limits.CONNECTION_BYTES) is None:
+    while memory.refusal_reason(limits.CONNECTION_BYTES) is None:
         accepted.append(world.stranger())
     assert HELD_MAX // 2 < len(accepted) * limits.CONNECTION_BYTES < HELD_MAX
     assert not any(each.is_ended for each in accepted)
     accepted.pop().vanish()
-    assert memory.refusal(limits.CONNECTION_BYTES) is None
+    assert memory.refusal_reason(limits.CONNECTION_BYTES) is None
 
 
 @pytest.mark.parametrize(("room_mib", "held_mib"), [(1_000, 80), (30, 45), (0, 15), (-50, 15)])
 def test_connections_get_a_third_while_there_is_room_and_a_sixteenth_always(room_mib: int, held_mib: int) -> None:
     memory = World().replica.memory
-    memory.limit(240 * MIB, room_mib * MIB)
+    memory.set_limit(240 * MIB, room_mib * MIB)
     assert memory.bytes_max == held_mib * MIB
 
 
 def test_http_borrows_only_what_connections_leave(world: World) -> None:
     memory = world.replica.memory
-    assert memory.lend(MIB) and not memory.lend(MIB)
-    memory.take_back(MIB)
+    assert memory.reserve_for_http(MIB) and not memory.reserve_for_http(MIB)
+    memory.release_for_http(MIB)
     client = world.client()
     fill_with_watches(client)
-    assert not memory.lend(MIB)
+    assert not memory.reserve_for_http(MIB)
     assert not client.is_ended
 
 

@@ -321,7 +321,7 @@ def test_the_largest_frame_may_be_set(make_world: type[World]) -> None:
 def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> None:
     client.send.close()
     client.send.create(b"/never")
-    assert client.conversation.state == ConversationState.LEAVING
+    assert client.conversation.state == ConversationState.CLOSING
     client.world.run_disk()
     (answer,) = client.answers()
     assert (answer.zxid, answer.code, answer.body) == (2, 0, b"")
@@ -379,7 +379,7 @@ def test_a_slow_reader_of_events_is_cut_off(world: World) -> None:
     path = b"/" + bytes([97]) * 1_000_000
     conversation = watcher.conversation
     for _ in range(limits.UNSENT_BYTES_MAX // len(path) + 2):
-        conversation.tell(event_frame(3, path, 1))
+        conversation.send_event(event_frame(3, path, 1))
     assert watcher.is_ended
     assert "does not read" in (conversation.end_reason or "")
     assert conversation.out == []

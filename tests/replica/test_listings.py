@@ -31,18 +31,18 @@ def expected(tree: Tree, parent: bytes) -> bytes:
 
 def test_a_large_listing_is_made_once(client: Client) -> None:
     fill(client, b"/large")
-    listings = client.world.replica.listings
-    listing = listings.of(b"/large")
+    listings = client.world.replica.children_cache
+    listing = listings.get(b"/large")
     assert listing == expected(client.world.tree, b"/large")
-    assert listings.of(b"/large") is listing
+    assert listings.get(b"/large") is listing
     assert listings.kept_bytes == len(listing)
 
 
 def test_small_listings_are_not_kept(client: Client) -> None:
     fill(client, b"/small", 3)
-    listings = client.world.replica.listings
-    assert listings.of(b"/small") == jute.buffers([b"n000", b"n001", b"n002"])
-    assert listings.of(b"/small/n000") == jute.buffers([])
+    listings = client.world.replica.children_cache
+    assert listings.get(b"/small") == jute.buffers([b"n000", b"n001", b"n002"])
+    assert listings.get(b"/small/n000") == jute.buffers([])
     assert listings.kept_bytes == 0
 
 
@@ -79,11 +79,11 @@ def test_a_parent_that_was_made_anew_has_a_new_listing(client: Client) -> None:
 
 def test_what_is_no_child_leaves_the_listing_as_it_is(client: Client) -> None:
     fill(client, b"/large")
-    listing = client.world.replica.listings.of(b"/large")
+    listing = client.world.replica.children_cache.get(b"/large")
     client.set_data(b"/large", b"data")
     client.set_acl(b"/large", ((31, "world", "anyone"), (1, "ip", "127.0.0.1")))
     client.create(b"/large/n000/grandchild")
-    assert client.world.replica.listings.of(b"/large") is listing
+    assert client.world.replica.children_cache.get(b"/large") is listing
 
 
 def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
@@ -92,11 +92,11 @@ def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
     tree = client.world.tree
     size = len(expected(tree, b"/a"))
     listings = Listings(tree, bytes_max=2 * size)
-    first, second = listings.of(b"/a"), listings.of(b"/b")
-    assert listings.of(b"/c") == expected(tree, b"/c")
+    first, second = listings.get(b"/a"), listings.get(b"/b")
+    assert listings.get(b"/c") == expected(tree, b"/c")
     assert listings.kept_bytes == 2 * size
-    assert listings.of(b"/b") is second
-    again = listings.of(b"/a")
+    assert listings.get(b"/b") is second
+    again = listings.get(b"/a")
     assert again == first and again is not first
 
 
@@ -104,9 +104,9 @@ def test_a_listing_larger_than_all_that_may_be_kept_drives_no_other_out(client: 
     fill(client, b"/a")
     fill(client, b"/larger", 2 * LARGE)
     listings = Listings(client.world.tree, bytes_max=len(expected(client.world.tree, b"/a")))
-    kept = listings.of(b"/a")
-    assert listings.of(b"/larger") == expected(client.world.tree, b"/larger")
-    assert listings.of(b"/a") is kept
+    kept = listings.get(b"/a")
+    assert listings.get(b"/larger") == expected(client.world.tree, b"/larger")
+    assert listings.get(b"/a") is kept
 
 
 changes = st.builds(
@@ -127,4 +127,4 @@ def test_a_listing_is_always_that_of_the_tree(make_world: type[World], batches: 
     for batch in batches:
         client.multi(*batch)
         for parent in (b"/", b"/a", b"/b"):
-            assert world.replica.listings.of(parent) == expected(world.tree, parent)
+            assert world.replica.children_cache.get(parent) == expected(world.tree, parent)

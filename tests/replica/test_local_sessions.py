@@ -59,7 +59,7 @@ def test_a_new_session_takes_no_txn_and_no_other_server_knows_it(ensemble: Ensem
 
     assert ensemble.leader().tree.zxid == before
     assert not is_global(ensemble, client)
-    assert [len(each.replica.local) for each in ensemble.nodes.values() if each is not host] == [0, 0, 0]
+    assert [len(each.replica.local_sessions) for each in ensemble.nodes.values() if each is not host] == [0, 0, 0]
     assert client.session_id >> 56 == host.server_id
 
 
@@ -98,7 +98,7 @@ def test_the_first_ephemeral_makes_the_session_known_to_all(ensemble: Ensemble, 
 
     assert ensemble.leader().tree.zxid == before + 2
     assert is_global(ensemble, client)
-    assert [len(host.replica.local) for host in ensemble.nodes.values()] == [0] * 4
+    assert [len(host.replica.local_sessions) for host in ensemble.nodes.values()] == [0] * 4
     assert ensemble.leader().tree.sessions[client.session_id].timeout_ms == TIMEOUT_MS
     assert len(ensemble.leader().tree.ephemerals[client.session_id]) == 1
     ensemble.check()
@@ -241,7 +241,7 @@ def test_closing_takes_no_txn_and_is_answered_in_its_turn(ensemble: Ensemble, pl
     assert client.is_ended and idle.is_ended
     assert ensemble.leader().tree.zxid == before + 1
     assert back(host, client).greeted().timeout_ms == 0
-    assert len(host.replica.local) == 0
+    assert len(host.replica.local_sessions) == 0
 
 
 @pytest.mark.parametrize("place", PLACES)
@@ -298,14 +298,14 @@ def test_a_session_outlives_a_change_of_leaders_at_its_server_with_its_whole_tim
     ensemble.pass_time(2 * TIMEOUT_MS)
     assert client.is_ended
     assert ensemble.leader() is not old
-    assert len(host.replica.local) == 0  # since it was silent for too long while the new leader led
+    assert len(host.replica.local_sessions) == 0  # since it was silent for too long while the new leader led
 
     later = host.client(timeout_ms=TIMEOUT_MS)
-    host.replica.look("it is to be so")
+    host.replica.go_idle("it is to be so")
     assert later.is_ended
     host.replica.now_ms += 3 * TIMEOUT_MS
     host.replica.tick()
-    assert later.session_id in host.replica.local  # nobody could come back meanwhile
+    assert later.session_id in host.replica.local_sessions  # nobody could come back meanwhile
     host.replica.follow(host.member, 1)
     host.replica.tick()
     again = host.stranger()
@@ -391,13 +391,13 @@ def test_a_client_that_only_reads_keeps_its_session_through_the_time_without_a_l
 
 def test_the_end_of_a_session_that_only_a_learner_knows_is_none_of_the_leaders_business(ensemble: Ensemble) -> None:
     with pytest.raises(PeerMessageError, match="only the learner knows"):
-        ensemble.leader().leading.take(1, 2, Forward(FORWARD_LOCAL, 1, 7, 1, Opcode.CLOSE_SESSION, b"", ()))
+        ensemble.leader().leading.on_message(1, 2, Forward(FORWARD_LOCAL, 1, 7, 1, Opcode.CLOSE_SESSION, b"", ()))
 
 
 def test_a_stall_of_the_server_costs_no_session_its_life(ensemble: Ensemble) -> None:
     host = at(ensemble, "leader")
     client = host.client(timeout_ms=TIMEOUT_MS)
-    host.replica.postpone(5 * TIMEOUT_MS)
+    host.replica.extend_sessions(5 * TIMEOUT_MS)
     host.replica.now_ms += 5 * TIMEOUT_MS
     host.replica.tick()
     assert not client.is_ended

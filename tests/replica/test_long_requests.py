@@ -40,7 +40,7 @@ def test_a_long_request_is_whole_in_the_end_and_so_is_what_follows(world: World,
     world.run_disk()
     assert [answer.code for answer in client.answers()] == [0, 0, 0]
     assert [len(client.get_data(path).data or b"") for path in (b"/a", b"/b", b"/c")] == [3 * MIB, 5, 2 * MIB]
-    assert world.replica.arrivals.bytes_wanted == 0
+    assert world.replica.long_requests.reserved_bytes == 0
 
 
 def test_a_client_that_sends_a_long_request_slowly_is_alive(world: World) -> None:
@@ -63,7 +63,7 @@ def test_long_requests_that_come_at_once_are_bounded_together_and_one_alone_is_n
 
 
 def test_a_request_that_memory_has_no_room_for_is_not_waited_for(world: World) -> None:
-    world.replica.arrivals.room_bytes = 100 * MIB
+    world.replica.long_requests.room_bytes = 100 * MIB
     client, other = world.client(), world.client()
     begin(client, 100 * MIB // COPIES + 1)
     begin(other, 100 * MIB // COPIES)

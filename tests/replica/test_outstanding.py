@@ -30,11 +30,11 @@ def prospect(zxid: int, **changes: object) -> Prospect:
 def test_without_prospects_the_tree_says_it(tree: Tree, outstanding: Outstanding) -> None:
     apply.create(tree, 5, CreateTxn(CREATE, 0, 0, 0, b"/c", b"data", ((1, "ip", "::1"),), CONTAINER_OWNER))
     apply.create(tree, 6, CreateTxn(CREATE, 0, 0, 0, b"/c/n", None, None, SESSION))
-    container, ephemeral = outstanding.look(b"/c"), outstanding.look(b"/c/n")
+    container, ephemeral = outstanding.get(b"/c"), outstanding.get(b"/c/n")
     assert container == (0, True, 0, 0, 1, 1, CONTAINER_OWNER, ((1, "ip", "::1"),))
     assert ephemeral == (0, True, 0, 0, 0, 0, SESSION, ((31, "world", "anyone"),))
-    assert outstanding.look(b"/none") is None
-    assert outstanding.look(b"/") == (0, True, 0, 0, 1, 2, 0, ((31, "world", "anyone"),))
+    assert outstanding.get(b"/none") is None
+    assert outstanding.get(b"/") == (0, True, 0, 0, 1, 2, 0, ((31, "world", "anyone"),))
 
 
 @pytest.mark.parametrize(("owner", "is_ephemeral"), [(0, False), (SESSION, True), (-5, True)])
@@ -45,53 +45,53 @@ def test_only_a_sessions_znode_is_ephemeral(owner: int, is_ephemeral: bool) -> N
 
 
 def test_the_last_prospect_of_a_znode_holds_until_its_own_txn_is_applied(outstanding: Outstanding) -> None:
-    outstanding.expect(b"/a", prospect(7))
-    outstanding.expect(b"/a", prospect(8, version=1))
+    outstanding.put(b"/a", prospect(7))
+    outstanding.put(b"/a", prospect(8, version=1))
     outstanding.retire(b"/a", 7)
-    assert outstanding.look(b"/a") == prospect(8, version=1)
+    assert outstanding.get(b"/a") == prospect(8, version=1)
     outstanding.retire(b"/a", 8)
-    assert outstanding.look(b"/a") is None
+    assert outstanding.get(b"/a") is None
     assert len(outstanding) == 0
 
 
 def test_what_will_be_deleted_is_not_there(outstanding: Outstanding) -> None:
-    outstanding.expect(b"/zookeeper", prospect(7, exists=False))
-    assert outstanding.look(b"/zookeeper") is None
+    outstanding.put(b"/zookeeper", prospect(7, exists=False))
+    assert outstanding.get(b"/zookeeper") is None
     outstanding.clear()
-    assert outstanding.look(b"/zookeeper") is not None
+    assert outstanding.get(b"/zookeeper") is not None
 
 
 def test_what_was_begun_can_be_taken_back(outstanding: Outstanding) -> None:
-    outstanding.expect(b"/a", prospect(7))
+    outstanding.put(b"/a", prospect(7))
     outstanding.begin()
-    outstanding.expect(b"/a", prospect(8, exists=False))
-    outstanding.expect(b"/a", prospect(8, version=3))
-    outstanding.expect(b"/b", prospect(8))
-    outstanding.take_back()
-    assert outstanding.look(b"/a") == prospect(7)
-    assert outstanding.look(b"/b") is None
+    outstanding.put(b"/a", prospect(8, exists=False))
+    outstanding.put(b"/a", prospect(8, version=3))
+    outstanding.put(b"/b", prospect(8))
+    outstanding.rollback()
+    assert outstanding.get(b"/a") == prospect(7)
+    assert outstanding.get(b"/b") is None
     assert len(outstanding) == 1
 
 
 def test_what_was_begun_can_be_kept(outstanding: Outstanding) -> None:
     outstanding.begin()
-    outstanding.expect(b"/a", prospect(8))
-    outstanding.keep()
-    assert outstanding.look(b"/a") == prospect(8)
+    outstanding.put(b"/a", prospect(8))
+    outstanding.commit()
+    assert outstanding.get(b"/a") == prospect(8)
 
 
 def test_a_sessions_ephemerals_are_those_of_the_tree_and_those_under_way(tree: Tree, outstanding: Outstanding) -> None:
     for name in (b"/kept", b"/deleted", b"/taken"):
         apply.create(tree, 5, CreateTxn(CREATE, 0, 0, 0, name, None, None, SESSION))
-    outstanding.expect(b"/deleted", prospect(6, exists=False))
-    outstanding.expect(b"/taken", prospect(6, owner=99))
-    outstanding.expect(b"/born", prospect(6, owner=SESSION))
-    outstanding.note_birth(SESSION, b"/born")
-    outstanding.note_birth(SESSION, b"/born")
-    outstanding.retire_birth(SESSION, b"/born")
+    outstanding.put(b"/deleted", prospect(6, exists=False))
+    outstanding.put(b"/taken", prospect(6, owner=99))
+    outstanding.put(b"/born", prospect(6, owner=SESSION))
+    outstanding.add_ephemeral(SESSION, b"/born")
+    outstanding.add_ephemeral(SESSION, b"/born")
+    outstanding.retire_ephemeral(SESSION, b"/born")
     assert outstanding.ephemerals(SESSION) == [b"/kept", b"/born"]
-    outstanding.retire_birth(SESSION, b"/born")
-    outstanding.retire_birth(SESSION, b"/never born")
+    outstanding.retire_ephemeral(SESSION, b"/born")
+    outstanding.retire_ephemeral(SESSION, b"/never born")
     assert outstanding.ephemerals(SESSION) == [b"/kept"]
     assert outstanding.ephemerals(99) == []
 
@@ -101,25 +101,25 @@ def set_to(version: int) -> SetDataTxn:
 
 
 def test_of_a_znode_that_is_only_set_the_last_set_is_kept(outstanding: Outstanding) -> None:
-    before = outstanding.look(b"/zookeeper")
+    before = outstanding.get(b"/zookeeper")
     assert before is not None
     earlier, last = set_to(1), set_to(2)
     outstanding.sets[b"/zookeeper"] = last
-    assert outstanding.look(b"/zookeeper") == before._replace(version=2)
+    assert outstanding.get(b"/zookeeper") == before._replace(version=2)
     assert len(outstanding) == 1
     outstanding.retire_set(earlier, 6)
-    assert outstanding.look(b"/zookeeper") == before._replace(version=2)
+    assert outstanding.get(b"/zookeeper") == before._replace(version=2)
     outstanding.retire_set(last, 7)
-    assert outstanding.look(b"/zookeeper") == before
+    assert outstanding.get(b"/zookeeper") == before
     assert len(outstanding) == 0
 
 
 def test_a_prospect_takes_the_place_of_a_set_until_it_is_taken_back(outstanding: Outstanding) -> None:
     outstanding.sets[b"/zookeeper"] = set_to(1)
     outstanding.begin()
-    outstanding.expect(b"/zookeeper", prospect(8, exists=False))
-    assert outstanding.look(b"/zookeeper") is None
+    outstanding.put(b"/zookeeper", prospect(8, exists=False))
+    assert outstanding.get(b"/zookeeper") is None
     assert not outstanding.sets
-    outstanding.take_back()
+    outstanding.rollback()
     assert outstanding.sets == {b"/zookeeper": set_to(1)}
-    assert not outstanding.prospects
+    assert not outstanding.changes

@@ -141,7 +141,7 @@ def test_a_silent_session_of_the_mode_expires_and_one_in_touch_does_not(ensemble
 
 def test_looking_for_a_leader_anew_disturbs_nobody_who_reads(host: Host) -> None:
     client = reader(host)
-    host.replica.look("no quorum took part")
+    host.replica.go_idle("no quorum took part")
     assert client.get_data(b"/a").data == b"x"
 
 

@@ -104,7 +104,7 @@ def test_a_tree_from_elsewhere_takes_the_place_of_all() -> None:
         replica.learn(one)
     replica.commit_to(chain[-1].last_zxid)
     assert replica.tree.records == replayed(chain).records
-    assert replica.listings.kept_bytes == 0
+    assert replica.children_cache.kept_bytes == 0
 
 
 def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
@@ -113,7 +113,7 @@ def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
     client.send.create(b"/a")
     world.seal()
     client.send.create(b"/b")
-    world.replica.look("the leader is gone")
+    world.replica.go_idle("the leader is gone")
     assert client.is_ended
     assert not stranger.is_ended
     assert world.replica.notices == ["1 clients' connections closed: the leader is gone"]
@@ -127,7 +127,7 @@ def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
 
 def test_nobody_asks_a_server_that_serves_nobody() -> None:
     replica = learner()
-    role, conversation = replica.role, replica.converse(("127.0.0.1", 1))
+    role, conversation = replica.role, replica.open_connection(("127.0.0.1", 1))
     assert not role.is_serving
     assert not role.has_session(1)
     assert not role.touch(1)

@@ -39,7 +39,7 @@ def test_every_member_writes_and_all_have_it() -> None:
 
 def test_without_a_leader_it_is_lost_and_harms_nobody() -> None:
     world = World()
-    world.replica.look("no reason")
+    world.replica.go_idle("no reason")
     write(world.replica, b"/own")
     server_writes.fill(world.replica)
     assert b"/own" not in world.tree.records

@@ -63,7 +63,7 @@ class World:
             written = self.sealed.popleft()
             self.segments.append(written)
             self.replica.commit_to(written.last_zxid)
-            self.replica.settle()
+            self.replica.resume_clients()
 
     def run_disk(self) -> None:
         """Seal and finish until nothing is under way."""
@@ -74,8 +74,8 @@ class World:
     def lose(self) -> None:
         """The disk is full."""
         self.sealed.clear()
-        self.leading.lose_proposals()
-        self.replica.settle()
+        self.leading.abort_proposals()
+        self.replica.resume_clients()
 
     # --- time -------------------------------------------------------------------------------------
 

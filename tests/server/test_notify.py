@@ -167,7 +167,7 @@ async def test_a_watchdog_is_reassured_twice_in_its_time(tmp_path: Path, autojum
     with listen(address) as listener:
         manager = manager_at(address, WATCHDOG_USEC="30000000", WATCHDOG_PID=str(os.getpid()))
         with trio.move_on_after(50):
-            await manager.reassure()
+            await manager.ping_watchdog()
         assert [listener.recv(4096) for _ in range(4)] == [b"WATCHDOG=1"] * 4
         manager.stopping()
         assert listener.recv(4096) == b"STOPPING=1"
@@ -176,4 +176,4 @@ async def test_a_watchdog_is_reassured_twice_in_its_time(tmp_path: Path, autojum
 @pytest.mark.trio
 @pytest.mark.parametrize("others", [{}, {"WATCHDOG_USEC": "30000000", "WATCHDOG_PID": "1"}, {"WATCHDOG_USEC": "soon"}])
 async def test_nobody_else_is(tmp_path: Path, others: dict[str, str]) -> None:
-    await manager_at(str(tmp_path / "nobody"), **others).reassure()
+    await manager_at(str(tmp_path / "nobody"), **others).ping_watchdog()

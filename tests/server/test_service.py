@@ -193,8 +193,8 @@ async def test_a_server_alone_with_the_data_of_an_ensemble_refuses_writes_withou
             assert (await client.ask(create(3, b"/a"))).code == 0
             assert b"/lost" not in server.replica.tree.records
             with open_source(config.data_dir) as source:
-                assert source.facts.end.zxid == server.replica.tree.zxid
-                assert source.facts.is_committed, "nobody else decides on it"
+                assert source.info.end.zxid == server.replica.tree.zxid
+                assert source.info.is_committed, "nobody else decides on it"
 
 
 async def test_without_space_for_the_note_it_still_stops_in_order(

@@ -210,7 +210,7 @@ def test_a_member_serves_while_it_leads_or_follows() -> None:
     modes = {server_id: view.overview().mode for server_id, view in views.items()}
     assert modes == {1: "follower", 2: "follower", 3: "follower", 4: "observer", leader: "leader"}
 
-    ensemble[4].replica.look("its leader is gone")
+    ensemble[4].replica.go_idle("its leader is gone")
     assert not views[4].is_serving()
 
 
@@ -230,7 +230,7 @@ def test_who_has_no_leader_still_knows_how_many_voters_there_are(world: World) -
     ensemble = Ensemble(1, 2, 3, observers=[4])
     ensemble.settle()
     member = ensemble[1].member
-    ensemble[1].replica.look("its leader is gone")
+    ensemble[1].replica.go_idle("its leader is gone")
     told = Config(ensemble=EnsembleConfig(1, member.members))
     checkpoints: Any = SimpleNamespace(duration_ms=Summary())
     view = ServerView(told, member, world.store, world.port, world.host.disk, checkpoints, RoleMetrics(0))

@@ -82,7 +82,7 @@ def restarted(log: Path) -> list[Segment]:
     assert found == seen
     assert last == (found[-1] if found else None)
     assert opened.end == (SegmentEnd(found[-1].last_zxid, found[-1].crc) if found else opened.start)
-    assert opened.awaiting == []
+    assert opened.unflushed == []
     opened.close()
     assert referenced(log) == len(found)
     return found

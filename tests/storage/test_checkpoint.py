@@ -225,7 +225,7 @@ def test_a_crash_while_the_copy_is_written_leaves_the_checkpoint_before(tmp_path
     checkpoint.abandon()
     assert len(list(crashed.iterdir())) == 2
     found = Checkpoint(crashed / "tree")
-    found.go_back()
+    found.roll_back()
     for each in (found, checkpoint):
         assert loaded(each).records == before
         assert list(each.path.parent.iterdir()) == [each.path]

@@ -85,7 +85,7 @@ def test_nothing_is_written_into_a_file_that_was_removed(tmp_path: Path) -> None
 
     with pytest.raises(StorageError, match=r"data\.mdb: the file was removed while it was in use.*Restore"):
         env.write(lambda batch: batch.put(b"b", b"2", db=env.databases[DATABASE]))
-    assert not env.is_trusted
+    assert not env.allows_writes
     env.close()
     assert not (tmp_path / "env").exists()
 

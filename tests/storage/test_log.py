@@ -95,7 +95,7 @@ def test_appends_never_lengthen_the_journal_and_the_table_takes_it_in_time(tmp_p
     length = (tmp_path / "journal").stat().st_size
     for number in range(600):
         log.append([history.add(create(b"/n%d" % number, bytes([number % 251 + 1]) * (number % 7 * 3000)))])
-        assert sum(len(segment.data) for segment in log.awaiting) < length
+        assert sum(len(segment.data) for segment in log.unflushed) < length
     assert (tmp_path / "journal").stat().st_size == length
     assert list(log.read(0)) == history.segments
     log.abandon()
@@ -111,7 +111,7 @@ def test_a_reader_misses_nothing_that_the_table_takes_meanwhile(tmp_path: Path, 
     first = [next(reader) for _ in range(10)]
     log.append(history.fill(1, bytes(300_000)))  # which takes all with it to the table
     log.append(history.fill(3))
-    assert log.awaiting == history.segments[-3:]
+    assert log.unflushed == history.segments[-3:]
     assert first + list(reader) == history.segments
     log.close()
 

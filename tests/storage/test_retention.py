@@ -139,26 +139,26 @@ def test_the_past_since_a_tree_came_from_elsewhere_can_be_seen_while_there_is_ro
     store.install(incoming)
     for _ in range(5):
         store.append(history.fill(20))
-        store.keep_base()
+        store.snapshot_installed_tree()
         history.checkpoint(store)
         store.take_snapshot()
         assert not store.purge()
     with open_source(tmp_path) as source:
-        assert source.facts.reach == [(began.zxid, history.tree.zxid)]
-        assert len(source.facts.snapshots) == 3
+        assert source.info.reach == [(began.zxid, history.tree.zxid)]
+        assert len(source.info.snapshots) == 3
     store.close()
 
 
 def test_what_is_kept_is_told_in_bytes_zxid_and_time(tmp_path: Path) -> None:
     store, history = grown(tmp_path, history_bytes_max=650_000)
     keeping = HistoryGauge(store)
-    kept = keeping.look()
+    kept = keeping.measure()
     used_bytes = store.log.used_bytes() + sum(map(size_bytes, store.snapshots.all()))
     time_ms = segments_.txns(history.segments[0])[0].time_ms
     assert kept == HistoryExtent(used_bytes, 650_000, 0, time_ms)
     while store.purge():
         pass
-    kept = keeping.look()
+    kept = keeping.measure()
     assert kept.used_bytes <= 650_000
     oldest = store.snapshots.all()[0].zxid
     assert (kept.oldest_zxid, kept.oldest_ms) == (oldest, time_ms)
@@ -169,7 +169,7 @@ def test_what_is_kept_is_told_in_bytes_zxid_and_time(tmp_path: Path) -> None:
 def test_of_a_new_store_no_time_is_told(tmp_path: Path) -> None:
     with_store = Store.open(tmp_path)
     with_store.recover()
-    kept = HistoryGauge(with_store).look()
+    kept = HistoryGauge(with_store).measure()
     assert (kept.oldest_zxid, kept.oldest_ms) == (0, None)
     with_store.close()
 
@@ -180,7 +180,7 @@ def test_the_budget_is_noted_for_whoever_looks_without_a_server(tmp_path: Path) 
         store.recover()
         store.close()
         with open_source(tmp_path) as source:
-            assert source.facts.history_bytes_max == budget
+            assert source.info.history_bytes_max == budget
 
 
 def test_after_the_hardest_purge_both_ways_back_still_work(tmp_path: Path) -> None:

@@ -51,8 +51,8 @@ def test_long_and_short_segments_are_found_from_every_zxid(tmp_path: Path, histo
         assert list(log.read(after_zxid)) == behind
         assert list(stored.segments(after_zxid, log.end.zxid)) == behind
         holding = [segment for segment in history.segments if segment.first_zxid <= after_zxid][-1:]
-        assert stored.holding(after_zxid) == next(iter(holding), None)
-    assert log.last() == stored.holding(1 << 62) == history.segments[-1]
+        assert stored.segment_at(after_zxid) == next(iter(holding), None)
+    assert log.last() == stored.segment_at(1 << 62) == history.segments[-1]
     stored.close()
     log.close()
 

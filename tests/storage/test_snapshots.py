@@ -173,7 +173,7 @@ def test_a_tree_travels_row_by_row_into_another_store(tmp_path: Path, history: H
     incoming = learner.begin_incoming()
     rows = list(outgoing.rows())
     for at in range(0, len(rows), 100):
-        incoming.put_for_good(rows[at : at + 100])
+        incoming.put_incoming(rows[at : at + 100])
     zxid, digest, crc, _ = outgoing.mark
     incoming.finish(Mark(zxid, digest, crc, restarts_log=True), outgoing.sessions)
     outgoing.close()
@@ -187,7 +187,7 @@ def test_rows_that_were_put_for_good_count_for_nothing_without_a_mark(tmp_path: 
     store = opened(tmp_path)
     store.append(history.fill(3))
     incoming = store.begin_incoming()
-    incoming.put_for_good([(b"/half", b"of a tree")])
+    incoming.put_incoming([(b"/half", b"of a tree")])
     incoming.abandon()
     store.close()
     store = Store.open(tmp_path)
@@ -202,7 +202,7 @@ def test_a_tree_that_arrives_for_good_may_outgrow_the_map(tmp_path: Path, histor
     incoming = store.begin_incoming()
     rows = list(history.tree.records.items())
     for at in range(0, len(rows), 10):
-        incoming.put_for_good(rows[at : at + 10])
+        incoming.put_incoming(rows[at : at + 10])
     mark = Mark(history.tree.zxid, history.tree.digest, history.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, history.tree.sessions)
     assert same(store.install(incoming).tree, history.tree)
@@ -217,7 +217,7 @@ def test_a_tree_arrives_whatever_the_last_page_of_the_map_is_taken_by(tmp_path: 
         incoming = Checkpoint(tmp_path / str(pages), map_bytes=pages * 4096)
         incoming.begin()
         for at in range(0, len(rows), 25):
-            incoming.put_for_good(rows[at : at + 25])
+            incoming.put_incoming(rows[at : at + 25])
         incoming.finish(Mark(history.tree.zxid, history.tree.digest, 0, restarts_log=True), history.tree.sessions)
         found = incoming.load()
         assert found is not None
@@ -230,9 +230,9 @@ def test_a_tree_that_somebody_has_in_memory_is_not_read_back(tmp_path: Path, his
     rows = list(history.tree.records.items())
     digest = history.tree.digest
     for expected, is_taken in ((history.tree, True), (Tree.new(), False), (None, False)):
-        store.expect(expected)
+        store.expect_incoming(expected)
         incoming = store.begin_incoming()
-        incoming.put_for_good(rows)
+        incoming.put_incoming(rows)
         incoming.finish(Mark(history.tree.zxid, digest, 77, restarts_log=True), history.tree.sessions)
         found = store.load_incoming(incoming)
         assert (found[0] is expected) == is_taken

@@ -70,7 +70,7 @@ def test_whatever_a_loss_of_power_leaves_of_a_checkpoint_the_one_before_is_whole
     (path / way_back.NAME).write_bytes(note)
     checkpoint = Checkpoint(path)
     assert loaded(checkpoint).records == records, "as who only looks finds it"
-    checkpoint.go_back()
+    checkpoint.roll_back()
     assert not (path / way_back.NAME).exists()
     assert checkpoint.mark() == Mark(2, loaded(checkpoint).digest, 7), "as LMDB finds it"
     tree = loaded(checkpoint)
@@ -106,7 +106,7 @@ def test_a_server_that_ends_gives_up_a_checkpoint_that_is_not_on_disk(tmp_path: 
     with pytest.raises(GivenUpError):
         checkpoint.finish(Mark(3, tree.digest, crc=7), tree.sessions, urgency=haste)
     again = Checkpoint(tmp_path)
-    again.go_back()
+    again.roll_back()
     assert loaded(again).records == records
 
 
@@ -120,7 +120,7 @@ def test_a_way_back_that_is_not_about_the_file_as_it_is_leads_nowhere(tmp_path: 
     write(checkpoint, tree, changes)
     write(checkpoint, tree, changed(tree, {b"/later": record(b"4")}, 4))
     (tmp_path / way_back.NAME).write_bytes(note)
-    checkpoint.go_back()
+    checkpoint.roll_back()
     assert loaded(checkpoint).records == tree.records
 
 
@@ -131,6 +131,6 @@ def test_a_way_back_beside_a_damaged_file_leaves_the_damage_to_whoever_loads_it(
         write(checkpoint, tree, third(tree))
     failpoints.arm("")
     (tmp_path / "data.mdb").write_bytes(b"not LMDB's" * 2_000)
-    checkpoint.go_back()
+    checkpoint.roll_back()
     with pytest.raises(DamageError, match="this is not an LMDB file"):
         checkpoint.load()

@@ -85,12 +85,12 @@ def test_what_is_known_of_a_takeover_outlives_the_process(tmp_path: Path) -> Non
     store, _ = followed(tmp_path, (2,), b"")
     assert foundings.read_note(store) is None
     note = SuccessionNote(Founding(ORDER.name, END, 0x200000001, 5), False, ORDER)
-    store.log.set_succession(note)
+    store.log.set_takeover_state(note)
     store.close()
     store = Store.open(tmp_path)
     assert foundings.read_note(store) == note
     order = [ORDER.name, 1, [["zk1", 3888]], 1_000, 1_700_000_000_000, [], []]
-    assert store.log.succession == [[ORDER.name, END, 0x200000001, 5], False, order], "the released format"
-    store.log.set_succession(None)
+    assert store.log.takeover_state == [[ORDER.name, END, 0x200000001, 5], False, order], "the released format"
+    store.log.set_takeover_state(None)
     assert foundings.read_note(store) is None
     store.close()

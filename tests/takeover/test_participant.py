@@ -207,7 +207,7 @@ def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
         assert report["stage"] == "following"
         assert report["reason"] not in ("", succession_call.NO_PROOF)
     wrong = {"auth": [["digest", 5], [[], {}]]}
-    assert not server.run(lambda service: service.company.takeover._is_authorised(wrong, "192.0.2.1"))
+    assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
 
 
 def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: Heirs) -> None:
@@ -216,7 +216,7 @@ def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: H
         report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
         assert (report["stage"], report["reason"]) == ("following", succession_call.NO_PROOF)
     found = local_servers.tokens_at("127.0.0.1", server.port)
-    assert not server.run(lambda service: service.company.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
+    assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
     assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"
 
 
@@ -228,8 +228,8 @@ def test_what_is_nested_too_deeply_is_no_order() -> None:
 
 def test_a_plan_finds_out_whether_orders_would_be_taken(heirs: Heirs, monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = [Address("127.0.0.1", each.port) for each in heirs.servers]
-    assert trio.run(NewServers(addresses, [], None).objections) == []
+    assert trio.run(NewServers(addresses, [], None).problems) == []
     monkeypatch.setattr(local_servers, "tokens_at", lambda host, port: [])
-    refusals = trio.run(NewServers(addresses, [], None).objections)
+    refusals = trio.run(NewServers(addresses, [], None).problems)
     assert ["--auth-file" in each for each in refusals] == [True] * 3
     assert [each["reason"] for each in heirs.reach("following")] == [""] * 3

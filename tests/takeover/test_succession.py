@@ -17,8 +17,8 @@ def armed() -> Succession:
     succession = Succession()
     assert succession.prepare(ORDER, 5, 0) == ""
     for place in HELD:
-        succession.answered(place)
-    assert succession.ask(ORDER.name, 50) == ""
+        succession.accepted(place)
+    assert succession.start_barrier(ORDER.name, 50) == ""
     succession.passed(BARRIER)
     assert succession.arm(ORDER.name, END, 100) == ""
     return succession
@@ -38,8 +38,8 @@ def test_of_five_voters_it_is_enough_that_three_have_ended() -> None:
     succession = Succession()
     succession.prepare(ORDER._replace(held=held), 5, 0)
     for place in held:
-        succession.answered(place)
-    succession.ask(ORDER.name, 50)
+        succession.accepted(place)
+    succession.start_barrier(ORDER.name, 50)
     succession.passed(BARRIER)
     succession.arm(ORDER.name, END, 100)
     for place in held[:2]:
@@ -61,8 +61,8 @@ def test_who_ends_after_he_may_have_run_again_proves_nothing() -> None:
 def test_a_port_that_never_answered_says_nothing_by_refusing() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
-    succession.answered(HELD[0])
-    succession.ask(ORDER.name, 50)
+    succession.accepted(HELD[0])
+    succession.start_barrier(ORDER.name, 50)
     succession.passed(BARRIER)
     succession.arm(ORDER.name, END, 100)
     for place in HELD:
@@ -74,9 +74,9 @@ def test_who_refused_before_all_were_stopped_may_have_come_back() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
     for place in HELD:
-        succession.answered(place)
+        succession.accepted(place)
         succession.refused(place, 10)
-    succession.ask(ORDER.name, 50)
+    succession.start_barrier(ORDER.name, 50)
     succession.passed(BARRIER)
     succession.arm(ORDER.name, END, 100)
     succession.refused(HELD[0], 200)
@@ -87,7 +87,7 @@ def test_ends_seen_early_count_once_it_is_armed_only() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
     for place in HELD:
-        succession.answered(place)
+        succession.accepted(place)
         succession.refused(place, 10)
     assert succession.stage is SuccessionStage.PREPARED
 
@@ -127,9 +127,9 @@ def test_without_its_leader_or_in_time_it_does_not_pass() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
     succession.lost()
-    assert "broke" in succession.ask(ORDER.name, 10)
+    assert "broke" in succession.start_barrier(ORDER.name, 10)
     succession.prepare(ORDER, 5, 0)
-    succession.ask(ORDER.name, 10)
+    succession.start_barrier(ORDER.name, 10)
     succession.passed(BARRIER)
     assert "too long" in succession.arm(ORDER.name, END, 1_000)
 
@@ -137,7 +137,7 @@ def test_without_its_leader_or_in_time_it_does_not_pass() -> None:
 def test_once_it_has_passed_it_needs_the_leader_no_more() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
-    succession.ask(ORDER.name, 10)
+    succession.start_barrier(ORDER.name, 10)
     succession.passed(BARRIER)
     succession.lost()
     assert succession.keeps_zxid(5) == BARRIER and succession.keeps_zxid(6) == 0
@@ -147,7 +147,7 @@ def test_once_it_has_passed_it_needs_the_leader_no_more() -> None:
 def test_it_is_not_armed_for_more_than_it_has() -> None:
     succession = Succession()
     succession.prepare(ORDER, 5, 0)
-    succession.ask(ORDER.name, 10)
+    succession.start_barrier(ORDER.name, 10)
     succession.passed(BARRIER)
     assert succession.arm(ORDER.name, BARRIER + 1, 20) != ""
     assert succession.stage is SuccessionStage.PASSED

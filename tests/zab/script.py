@@ -175,7 +175,7 @@ class LeaderScript(Script):
         self.disk_all()
         self.ack_epoch(2, 0, *self.core.durable)
         self.disk_all()
-        self.role.broke(20)
+        self.role.on_link_broken(20)
 
     def propose(self, count: int = 1, **options: object) -> Segment:
         end = self.core.end

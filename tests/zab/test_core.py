@@ -29,7 +29,7 @@ def test_the_durable_end_follows_the_disk_and_the_end_runs_ahead() -> None:
 def test_a_cut_after_appends_moves_the_durable_end_back_when_its_turn_comes() -> None:
     script = Script()
     appended(script, 3)
-    script.core.cut((1, CHAIN[0].crc))
+    script.core.truncate((1, CHAIN[0].crc))
     assert script.core.end[0] == 1
     for durable in (1, 2, 3, 1):
         script.disk_step()
@@ -43,22 +43,22 @@ def test_the_disk_reports_in_order_or_not_at_all() -> None:
     with pytest.raises(AssertionError, match="not what the disk was to do next"):
         script.core.finish(fx.Append(CHAIN[1]))
     with pytest.raises(AssertionError, match="not what the disk was to do next"):
-        script.core.lose(fx.Append(CHAIN[1]))
+        script.core.fail(fx.Append(CHAIN[1]))
 
 
 def test_what_the_disk_loses_is_dropped() -> None:
     script = Script()
     appended(script, 3)
     script.disk_step()
-    script.core.lose(fx.Append(CHAIN[1]))
+    script.core.fail(fx.Append(CHAIN[1]))
     assert script.core.end == script.core.durable == (1, CHAIN[0].crc) and script.core.is_disk_idle
     assert script.all(fx.Dropped) == [fx.Dropped(1)]
 
 
 def test_a_cut_that_failed_leaves_what_was_to_be_cut() -> None:
     script = Script(*CHAIN)
-    script.core.cut((2, CHAIN[1].crc))
-    script.core.lose(fx.Cut(2))
+    script.core.truncate((2, CHAIN[1].crc))
+    script.core.fail(fx.Cut(2))
     assert script.core.end[0] == 4 and script.all(fx.Dropped) == []
     assert script.core.is_end(3)
 
@@ -133,7 +133,7 @@ def test_two_configurations_decide_until_the_new_one_is_committed() -> None:
 def test_a_reconfiguration_that_is_cut_never_was() -> None:
     script = Script(*CHAIN)
     script.core.config_logged(members(3, 4, 5, version=4), 4)
-    script.core.cut((3, CHAIN[2].crc))
+    script.core.truncate((3, CHAIN[2].crc))
     assert script.core.pending is not None, "until it is off the disk it counts"
     script.disk_all()
     assert script.core.pending is None and script.core.has_quorum({1, 2})

@@ -224,12 +224,12 @@ def test_new_servers_begin_nothing_beside_an_ensemble_that_has_yet_to_let_them_i
     world = make_world(1, 2, 3, 4, 5)
     world.start(3, 4, 5)
     for server_id in (3, 4, 5):
-        world[server_id].peer.elders = {1, 2}
+        world[server_id].peer.established_peers = {1, 2}
     world.run(LONG_MS)
     assert leaders(world) == []
     assert any("because servers 1, 2 already have one" in str(one) for one in world[5].story)
     for server_id in (3, 4, 5):
-        world[server_id].peer.elders = set()
+        world[server_id].peer.established_peers = set()
     world.run(LONG_MS)
     assert leaders(world) == [5], "the old ones are gone"
 
@@ -279,7 +279,7 @@ def test_an_epoch_of_all_voters_ends_when_one_comes_anew_in_between() -> None:
         script.role.accept(server_id * 10)
         script.receive(server_id, join(server_id, FRESH))
     script.disk_all()
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.role.accept(20)
     script.receive(2, join(2, FRESH))
     assert script.core.leaving == "server 2 has come back without a vote, and this epoch needs its vote"
@@ -347,7 +347,7 @@ def test_who_gives_up_a_moment_before_the_leader_is_named_as_well() -> None:
     script = LeaderScript(promised=1, adopted=1).begin()
     script.role.accept(20)
     script.receive(2, join(2, FRESH))
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.pass_ms(20_000)
     assert script.core.leaving == (
         "no quorum took part in discovery within 20000 ms;"

@@ -65,7 +65,7 @@ class FuzzWorld:
 
     def stranger(self) -> FuzzedClient:
         """Connected, and silent so far."""
-        client = FuzzedClient(self, self.replica.converse(("127.0.0.1", 4000 + len(self.clients))))
+        client = FuzzedClient(self, self.replica.open_connection(("127.0.0.1", 4000 + len(self.clients))))
         self.clients.append(client)
         return client
 
@@ -95,14 +95,14 @@ class FuzzWorld:
             written = self._sealed.popleft()
             self._durable.append(written)
             self.replica.commit_to(written.last_zxid)
-            self.replica.settle()
+            self.replica.resume_clients()
         return sealed is not None
 
     def lose(self) -> None:
         """The disk is full."""
         self._sealed.clear()
-        self.leading.lose_proposals()
-        self.replica.settle()
+        self.leading.abort_proposals()
+        self.replica.resume_clients()
 
     def pass_time(self, by_ms: int) -> None:
         """On both clocks, with one tick at the end."""
@@ -215,12 +215,12 @@ class FuzzedClient:
 
     def hang_up(self) -> None:
         self._may_be_cut = True
-        self.conversation.lost()
+        self.conversation.on_socket_closed()
 
     def check(self) -> None:
         """All due answers came, in order; or the conversation has ended, and what came until then is right."""
         conversation = self.conversation
-        is_over = conversation.state in (ConversationState.ENDED, ConversationState.LEAVING)
+        is_over = conversation.state in (ConversationState.ENDED, ConversationState.CLOSING)
         assert is_over or not conversation.waiting, f"{conversation!r} waits for ever"
         if self._may_be_cut:
             return

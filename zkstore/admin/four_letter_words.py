@@ -41,7 +41,7 @@ class FourLetterWords:
         listed = {word.encode() for word in allowed}
         self._allowed = WORDS if b"*" in listed else WORDS & listed
 
-    def answer(self, word: bytes, following: bytes = b"") -> bytes | None:
+    def run(self, word: bytes, following: bytes = b"") -> bytes | None:
         """Return the reply to `word`, which is one of `WORDS`. `following` holds the bytes received after it.
 
         Returns None if the word's argument is still incomplete.
@@ -77,7 +77,7 @@ def words_of(config: Config, view: ServerView) -> Mapping[bytes, Word]:
     def answer(word: bytes, _: Conversation, following: bytes) -> bytes | None:
         """Run a word, and turn any failure into a ProtocolError, which closes the connection."""
         try:
-            return words.answer(word, following)
+            return words.run(word, following)
         except Exception as error:
             if word not in failed:  # Monitoring polls every few seconds, so log the traceback only once.
                 failed.add(word)

@@ -78,7 +78,7 @@ def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: Apache
     length = repeat(block[data_length_at : data_length_at + INT32.size], alike)
     lengths = repeat(acl_or_lengths(block[key_at : key_at + 8], data_bytes), alike)
     raws = list(map(b"".join, zip(length, contents, zxids, times, lengths, pzxids, strict=True)))
-    tree.load_alike(paths, raws, apache_digest, sum(map(crc32, raws, path_crcs)))
+    tree.load_uniform(paths, raws, apache_digest, sum(map(crc32, raws, path_crcs)))
     return start + alike * size
 
 

@@ -59,7 +59,7 @@ def settle(tree: ApacheTree, zxid: int) -> Settled:
     old_members = tree.nodes.get(CONFIG, b"")[4:-STAT_BYTES]
     if old_members or CONFIG not in tree.nodes:
         if CONFIG in tree.nodes:
-            tree.forget(CONFIG)
+            tree.remove(CONFIG)
         tree.load(CONFIG, bytes(4) + _NO_MEMBERS.pack(tree.acl_key(READ_ONLY_ACL), -1))
     count_quotas(tree)
     return Settled(orphans, old_members)

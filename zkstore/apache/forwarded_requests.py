@@ -109,7 +109,7 @@ class ForwardedRequests:
                 code, body = 0, b"".join(map(encode_error, codes)) + TERMINATOR
         self._claims.append((index, forward.ticket, code, body))
         identities = tuple(starmap(Identity, forward.identities))
-        self._origins.tell(translated.zxid, forward.session_id, identities, forward.port)
+        self._origins.record(translated.zxid, forward.session_id, identities, forward.port)
 
     def take_claims(self) -> tuple[Claim, ...]:
         """Remove and return the claims for the segment that is about to be sealed."""
@@ -118,18 +118,18 @@ class ForwardedRequests:
 
     def take_notes(self) -> list[OriginNote] | tuple[()]:
         """Remove and return the origin notes for that segment."""
-        return self._origins.take() if self._origins.notes else ()
+        return self._origins.take_records() if self._origins.notes else ()
 
     def logged(self, size: int) -> None:
         """Record that a segment of `size` bytes was sealed."""
-        self._origins.is_due_again(size)
+        self._origins.is_repeat_due(size)
 
     # --- syncs ------------------------------------------------------------------------------------
 
     def sync(self, asking: SyncRequest) -> Packet:
         """Return the packet that forwards a client's sync."""
         self._syncs.append(asking.ticket)
-        session_id = next(reversed(self._replica.attached), 0)
+        session_id = next(reversed(self._replica.by_session), 0)
         return _request(Forward(0, 0, session_id, 0, Opcode.SYNC, _SYNC_ROOT, ()))
 
     def synced(self, zxid: int) -> Synced:
@@ -147,13 +147,13 @@ class ForwardedRequests:
         self._returning.append(asking)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(asking.session_id, asking.timeout_ms))
 
-    def ask_for_nobody(self) -> Packet:
+    def barrier(self) -> Packet:
         """Return a no-op request. Its reply follows everything that the leader had queued for this server."""
         self._returning.append(None)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(_NO_SESSION, 0))
 
     @property
-    def is_nobody_awaited(self) -> bool:
+    def is_barrier_pending(self) -> bool:
         """Whether a `barrier` is outstanding. The reply to an earlier one says nothing about the latest."""
         return None in self._returning
 

@@ -161,14 +161,14 @@ class Interpreter:
         return self._uncommitted.committed_zxid
 
     @property
-    def has_passed(self) -> bool:
+    def has_passed_barrier(self) -> bool:
         """Whether everything received before the reply to `send_barrier` is on disk."""
         return self.barrier_zxid is not None and self._uncommitted.durable_zxid >= self.barrier_zxid
 
-    def ask_barrier(self) -> None:
+    def send_barrier(self) -> None:
         """Send a no-op request, whose reply shows that everything the leader sent earlier has arrived."""
         self.barrier_zxid = None
-        self.to_leader.append(self._requests.ask_for_nobody().encode())
+        self.to_leader.append(self._requests.barrier().encode())
 
     # --- from the leader --------------------------------------------------------------------------
 
@@ -225,7 +225,7 @@ class Interpreter:
             answer = self._requests.revalidated(data)
             if answer is not None:
                 self.to_learner.append(answer)
-            elif not self._requests.is_nobody_awaited:
+            elif not self._requests.is_barrier_pending:
                 self._seal()
                 self.barrier_zxid = self._position[0]
         elif kind == packets.LEADER_INFO and not self.epoch:
@@ -389,7 +389,7 @@ class Interpreter:
 
     # --- from the learner -------------------------------------------------------------------------
 
-    def take(self, message: LinkMessage) -> None:
+    def from_learner(self, message: LinkMessage) -> None:
         """Process a message from the learner to its leader."""
         match message:
             case Forward():

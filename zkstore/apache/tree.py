@@ -96,7 +96,7 @@ class ApacheTree:
         shared = acl_or_lengths(written[at : at + 8], at - INT32.size)
         self._add(path, written[:at] + written[at + 8 : -8] + shared + written[-8:])
 
-    def load_alike(self, paths: Sequence[bytes], raws: Sequence[bytes], digest: int, plain_digest: int) -> None:
+    def load_uniform(self, paths: Sequence[bytes], raws: Sequence[bytes], digest: int, plain_digest: int) -> None:
         """Add a batch of raw znodes that never had a child or an owner, and their share of the two digests.
 
         They must have the same ACL, path length and size. Raises ProtocolError if one already exists.
@@ -112,7 +112,7 @@ class ApacheTree:
         else:
             self.odd.update(paths)
 
-    def forget(self, path: bytes) -> None:
+    def remove(self, path: bytes) -> None:
         """Remove a znode that exists, without changing its parent."""
         raw = self.nodes.pop(path)
         self.digest -= node_digest(path, raw)
@@ -194,7 +194,7 @@ class ApacheTree:
         if zxid > stat.pzxid:
             self._replace(parent, above, content, stat._replace(pzxid=zxid))
         if path in self.nodes:
-            self.forget(path)
+            self.remove(path)
 
     def set_data(self, zxid: int, time_ms: int, path: bytes, data: bytes | None, version: int) -> None:
         before = self.nodes.get(path)

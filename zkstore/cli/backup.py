@@ -93,7 +93,7 @@ def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], Non
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
     with open_source(options.source, log_directory=options.log_directory) as source:
-        zxid = source.moment(options.at)
+        zxid = source.resolve_or_newest(options.at)
         return backup.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
 
 

@@ -60,7 +60,7 @@ class RemoteSource:
     """Presents a server's history as an `exchange.backup.BackupOrigin`. It must be used from a worker thread.
 
     Attributes:
-        facts: the metadata that the server reports.
+        info: the metadata that the server reports.
         damage: always empty, because the server refuses to return damaged data.
     """
 
@@ -68,7 +68,7 @@ class RemoteSource:
         self._client = client
         self._history = history
         self.damage: list[DamageError] = []
-        self.facts = SourceFacts(
+        self.info = SourceFacts(
             Path(name),
             "running server",
             store_id=history.store_id,
@@ -84,10 +84,10 @@ class RemoteSource:
         """Return the tree at `zxid`, or by default at the zxid that was the newest when the backup began."""
         view = RemoteView(self._client, self._history.end_zxid if zxid is None else zxid)
         link = SegmentEnd(view.zxid, view.crc)
-        if self.facts.end.zxid <= view.zxid:
-            self.facts.end = link
+        if self.info.end.zxid <= view.zxid:
+            self.info.end = link
         else:
-            self.facts.start = link  # An older tree marks the start of the log range that will be requested.
+            self.info.start = link  # An older tree marks the start of the log range that will be requested.
         return view
 
     def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:

@@ -132,7 +132,7 @@ def _open(
     if not damage or damage[-1] is not source.damage:
         damage.append(source.damage)
     resolve = source.resolve if moment != options.since else source.resolve_since
-    view = source.view(source.moment(None) if moment is None else resolve(moment))
+    view = source.view(source.resolve_or_newest(None) if moment is None else resolve(moment))
     znodes = view.znodes_expected if path == ROOT else None
     return _Side(
         f"{name}@{zxids.text(view.zxid)}", view.slices(path), has_path=view.get(path) is not None, znodes=znodes

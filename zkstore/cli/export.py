@@ -44,7 +44,7 @@ def main(arguments: list[str]) -> int:
         return 2
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
-            zxid = source.moment(options.at)
+            zxid = source.resolve_or_newest(options.at)
             view = source.view(zxid)
             if source.damage:
                 raise source.damage[0]
@@ -121,7 +121,7 @@ def _write_lines(
 
 def _epochs(source: Source) -> Epochs:
     """Return the source's epochs. A single snapshot stores none, but its zxids imply them."""
-    return source.facts.epochs or Epochs(0, 0)
+    return source.info.epochs or Epochs(0, 0)
 
 
 def _as_text(report: dict[str, Any]) -> str:

@@ -48,8 +48,8 @@ class CommandEnd(NamedTuple):
     """
 
     status: int
-    was_ended: bool = False
-    complaint: str = ""
+    was_terminated: bool = False
+    start_error: str = ""
 
 
 class Guardian:
@@ -79,7 +79,7 @@ class Guardian:
     def move_deadline(self, deadline_s: float) -> None:
         _send(self._socket, "deadline", deadline_s)
 
-    def pass_on(self, number: int, *, already_delivered: bool) -> None:
+    def forward_signal(self, number: int, *, already_delivered: bool) -> None:
         """Forward a signal to the command. If it already has the signal, the supervisor only records the fact."""
         _send(self._socket, "signal", 0 if already_delivered else number)
 
@@ -151,7 +151,7 @@ class _SupervisorLoop:
                 self._poll(_IDLE_POLL_INTERVAL_S)
         except OSError as error:
             status = _NOT_FOUND if isinstance(error, FileNotFoundError) else _CANNOT_RUN
-            _send(self._peer, "end", CommandEnd(status, complaint=f"cannot run {self._command[0]}: {error.strerror}"))
+            _send(self._peer, "end", CommandEnd(status, start_error=f"cannot run {self._command[0]}: {error.strerror}"))
         if self._process is not None:
             _send(self._peer, "end", self._watch(self._process))
 

@@ -142,7 +142,7 @@ class _LockedRun:
         def on_signal(number: int, is_from_key: bool) -> None:
             self.saw_ctrl_c |= is_from_key and number == signal.SIGINT
             if self._has_begun:
-                self._supervisor.pass_on(number, already_delivered=is_from_key)
+                self._supervisor.forward_signal(number, already_delivered=is_from_key)
             else:
                 self._interruption = number
                 task.cancel()
@@ -165,7 +165,7 @@ class _LockedRun:
                     _complain(f"{self._lock.path} is taken" if is_busy else error)
                 return self._busy_status if is_busy else _FAILED
             end = await self._run_command(held)
-            is_lost = end is not None and end.was_ended
+            is_lost = end is not None and end.was_terminated
             try:
                 await self._lock.release()
             except LockLostError:
@@ -173,10 +173,10 @@ class _LockedRun:
         if end is None:
             _complain("the process that supervises the command has died, so the command was killed")
             return _FAILED
-        if end.complaint:
-            _complain(end.complaint)
+        if end.start_error:
+            _complain(end.start_error)
         elif is_lost:
-            _complain(f"the lock {held.path} was lost" + (", so the command was ended" if end.was_ended else ""))
+            _complain(f"the lock {held.path} was lost" + (", so the command was ended" if end.was_terminated else ""))
             return _LOST
         return end.status
 

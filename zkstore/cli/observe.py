@@ -146,7 +146,7 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
         if directory.ensemble_version(place) > versions.FIRST:
             return True
         with open_source(place.root, log_directory=log_directory) as source:
-            facts = source.facts
+            facts = source.info
             if not facts.ensemble_id:
                 return facts.has_segments
             record = None if facts.checkpoint is None else source.view(facts.checkpoint.zxid).get(CONFIG)

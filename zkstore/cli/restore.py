@@ -70,7 +70,7 @@ def main(arguments: list[str]) -> int:
     progress = progress_to_stderr("zkstore restore", LANDING)
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
-            zxid = source.moment(options.at)
+            zxid = source.resolve_or_newest(options.at)
             if options.to is None:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)

@@ -62,14 +62,14 @@ def main(arguments: list[str]) -> int:
 
 def _repair(options: argparse.Namespace) -> int:
     with open_source(options.directory, log_directory=options.log_directory) as source:
-        if source.facts.holder:
+        if source.info.holder:
             raise DirectoryUnusableError(
-                f"in use by {source.facts.holder}",
+                f"in use by {source.info.holder}",
                 where=options.directory,
                 advice="Stop the server first, or take a copy of what it has with `zkstore backup`",
             )
         done = repair(source, options.repair_to, progress_to_stderr("zkstore verify", LANDING))
-        has_epochs = source.facts.epochs is not None
+        has_epochs = source.info.epochs is not None
     terminal.say(_repaired_json(done) if options.json else _repaired_text(done, options), is_json=options.json)
     if not has_epochs:
         print(

@@ -43,7 +43,7 @@ class Chroot(NamedTuple):
             return text[len(self.prefix) :]
         return text
 
-    def holds(self, path: bytes) -> bool:
+    def contains(self, path: bytes) -> bool:
         """Return whether a server path is the chroot or below it."""
         return (path + b"/").startswith(self.prefix.encode() + b"/")
 

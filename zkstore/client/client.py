@@ -117,7 +117,7 @@ class Client(Operations):
         `renew_session=False`. Every recipe calls this method. With `is_patient=False`, a client with `wait=False`
         raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
         """
-        life = await self._session.live(is_patient=is_patient)
+        life = await self._session.wait_for_session(is_patient=is_patient)
         if self._lease is None or self._lease[0] is not life:
             self._lease = life, SessionLease(self._session, life, self._chroot, self._acl)
         return self._lease[1]
@@ -153,7 +153,7 @@ class Client(Operations):
 
         client.in_background(lambda: client.delete("/workers/me"))
         """
-        self._session.check_home()
+        self._session.check_caller()
         self._session.spawn(function, is_vital=False)
 
     @property
@@ -530,7 +530,7 @@ class Client(Operations):
                 self.in_background(partial(self._remove_unwanted, server_path))
 
         try:
-            await self._ask(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, nothing, note)
+            await self._request(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, nothing, note)
         except anyio.get_cancelled_exc_class():
             register_watch = None
             if is_new:  # The reply may have arrived just as the call was cancelled.
@@ -573,7 +573,7 @@ class Client(Operations):
         else:
             body = RemoveWatchesRequest(server_path, kind).encode()
             try:
-                await self._ask(Opcode.REMOVE_WATCHES, body, path, nothing, forget)
+                await self._request(Opcode.REMOVE_WATCHES, body, path, nothing, forget)
             except ConnectionLossError:
                 if not local:
                     raise

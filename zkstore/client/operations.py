@@ -74,7 +74,7 @@ class Operations:
     """
 
     def __init__(self, carrier: Carrier, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
-        self._carrier = carrier
+        self._sender = carrier
         self._chroot = chroot
         self._watches = watches
         self._acl = acl
@@ -95,7 +95,7 @@ class Operations:
         """
         from zkstore.client.history import History  # Imported here, because most clients never need msgpack.
 
-        return History(self._carrier, self._chroot)
+        return History(self._sender, self._chroot)
 
     # --- writes -----------------------------------------------------------------------------------
 
@@ -123,12 +123,12 @@ class Operations:
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
         op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
-        ask = partial(self._ask, op.opcode, op.request.encode(), path, PathResponse.decode)
+        ask = partial(self._request, op.opcode, op.request.encode(), path, PathResponse.decode)
         response = await (self._with_parents(ask, op, acl) if makepath else ask())
         return self._chroot.to_user(response.path or b"")
 
     async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
-        without_chroot = Operations(self._carrier, Chroot(""), self._watches)  # The chroot may be missing, too.
+        without_chroot = Operations(self._sender, Chroot(""), self._watches)  # The chroot may be missing, too.
         for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete them again.
             with suppress(NoNodeError):
                 return await create()
@@ -155,7 +155,7 @@ class Operations:
         acl = self._acl_of(acl)
         op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
         is_plain, body = op.opcode == Opcode.CREATE, op.request.encode()
-        ask = partial(self._ask, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
+        ask = partial(self._request, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
         try:
             response = await (self._with_parents(ask, op, acl) if makepath else ask())
         except UnimplementedError:
@@ -183,7 +183,7 @@ class Operations:
     async def _make_path(self, path: str, acl_for: Callable[[str], tuple[Acl, ...]], container: bool) -> None:
         """Create `path` and its missing ancestors. `acl_for` is called with the server path of each one."""
         whole = self._chroot.to_server(path).decode()
-        without_chroot = Operations(self._carrier, Chroot(""), self._watches)
+        without_chroot = Operations(self._sender, Chroot(""), self._watches)
         missing = [] if whole == "/" or await without_chroot.exists(whole) else [whole]
         while missing:
             each = missing[-1]
@@ -213,7 +213,7 @@ class Operations:
         request = SetDataRequest(
             self._chroot.to_server(path), arguments.data_of(data), arguments.version_of(version, path)
         )
-        return (await self._ask(Opcode.SET_DATA, request.encode(), path, StatResponse.decode)).stat
+        return (await self._request(Opcode.SET_DATA, request.encode(), path, StatResponse.decode)).stat
 
     async def delete(self, path: str, *, version: int = -1, recursive: bool = False) -> None:
         """Delete a znode if it has `version` (-1: any). It must have no children, unless `recursive` is set.
@@ -225,9 +225,11 @@ class Operations:
         """
         arguments.version_of(version, path)
         if recursive:
-            await SubtreeDeletion(self._carrier, self._chroot, path).run(version)
+            await SubtreeDeletion(self._sender, self._chroot, path).run(version)
         else:
-            await self._ask(Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, nothing)
+            await self._request(
+                Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, nothing
+            )
 
     async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
         """Replace a znode's ACL, if its `aversion` is `version` (-1: any).
@@ -237,7 +239,7 @@ class Operations:
         request = SetAclRequest(
             self._chroot.to_server(path), arguments.acl_of(acl, ()), arguments.version_of(version, path)
         )
-        return (await self._ask(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
+        return (await self._request(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
 
     def transaction(self) -> Transaction:
         """Return a transaction: several writes that are applied together or not at all.
@@ -246,7 +248,7 @@ class Operations:
 
         With `async with`, the end of the block commits them, unless the body raises.
         """
-        return Transaction(self._carrier, self._chroot, self._acl)
+        return Transaction(self._sender, self._chroot, self._acl)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -291,7 +293,7 @@ class Operations:
             register_watch = self._watch_on_success(PathWatch.CHILD, server_path, watch)
             requests.append(PlannedRequest(Opcode.GET_CHILDREN, body, register_watch))
         listings: list[list[str] | RequestError] = []
-        for path, reply in zip(paths, await self._carrier.request_all(requests), strict=True):
+        for path, reply in zip(paths, await self._sender.request_all(requests), strict=True):
             error = error_for(reply.code, path, Opcode.GET_CHILDREN, self._chroot.prefix) if reply.code else None
             if error is None:
                 listings.append(_names(ChildrenResponse.decode(reply.body).children))
@@ -315,7 +317,7 @@ class Operations:
         acl, stat = await client.get_acl("/settings")
         """
         request = PathRequest(self._chroot.to_server(path))
-        response = await self._ask(Opcode.GET_ACL, request.encode(), path, AclResponse.decode)
+        response = await self._request(Opcode.GET_ACL, request.encode(), path, AclResponse.decode)
         acl = tuple(Acl(perms, scheme or "", identity or "") for perms, scheme, identity in response.acl or ())
         return acl, response.stat
 
@@ -327,7 +329,7 @@ class Operations:
         path = "/zookeeper/config"
         body = PathWatchRequest(path.encode(), watch is not None).encode()
         register_watch = self._watch_on_success(PathWatch.DATA, path.encode(), watch)
-        response = await self._ask(Opcode.GET_DATA, body, path, DataResponse.decode, register_watch)
+        response = await self._request(Opcode.GET_DATA, body, path, DataResponse.decode, register_watch)
         return response.data, response.stat
 
     async def reconfigure(
@@ -347,7 +349,7 @@ class Operations:
         any. Raises ReconfigDisabledError if the servers do not allow it, and UnimplementedError on a standalone server.
         """
         body = ReconfigRequest(joining, leaving, members, from_version).encode()
-        response = await self._ask(Opcode.RECONFIG, body, None, DataResponse.decode)
+        response = await self._request(Opcode.RECONFIG, body, None, DataResponse.decode)
         return response.data, response.stat
 
     async def ephemerals(self, prefix: str = "/") -> list[str]:
@@ -356,9 +358,9 @@ class Operations:
         paths = await client.ephemerals("/workers")
         """
         request = PathRequest(self._chroot.to_server(prefix, is_beginning=True))
-        response = await self._ask(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
+        response = await self._request(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
         # The server compares strings, so with the chroot /app it also finds those below /apple.
-        return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.holds(path))
+        return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.contains(path))
 
     async def descendant_count(self, path: str) -> int:
         """Return how many znodes are below `path`, at any depth, except those below a znode that you may not read.
@@ -366,7 +368,7 @@ class Operations:
         count = await client.descendant_count("/jobs")
         """
         request = PathRequest(self._chroot.to_server(path))
-        response = await self._ask(Opcode.GET_ALL_CHILDREN_NUMBER, request.encode(), path, NumberResponse.decode)
+        response = await self._request(Opcode.GET_ALL_CHILDREN_NUMBER, request.encode(), path, NumberResponse.decode)
         return response.number
 
     async def sync(self, path: str = "/") -> None:
@@ -376,7 +378,7 @@ class Operations:
         data, stat = await client.get("/settings")
         """
         request = PathRequest(self._chroot.to_server(path))
-        await self._ask(Opcode.SYNC, request.encode(), path, nothing)
+        await self._request(Opcode.SYNC, request.encode(), path, nothing)
 
     async def _drop_abandoned_watch(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
         """Remove the server's watch of this kind on `path`, if all of its receivers are closed.
@@ -393,7 +395,7 @@ class Operations:
             # Errors do not matter: the watch has fired, or the server is too old. A new connection starts without it.
             with suppress(ConnectionLossError):
                 body = RemoveWatchesRequest(server_path, kind).encode()
-                await self._carrier.request(Opcode.REMOVE_WATCHES, body, forget)
+                await self._sender.request(Opcode.REMOVE_WATCHES, body, forget)
 
     # --- identities -------------------------------------------------------------------------------
 
@@ -405,16 +407,16 @@ class Operations:
         """
         arguments.check_identity((scheme, credential))
         if scheme == sasl_login.SCHEME:
-            await sasl_login.log_in_by(self._carrier, credential)
+            await sasl_login.log_in_by(self._sender, credential)
             return
-        await self._ask(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, nothing)
+        await self._request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, nothing)
 
     async def who_am_i(self) -> list[ClientInfo]:
         """Return the identities with which this connection is authenticated.
 
         identities = await client.who_am_i()
         """
-        response = await self._ask(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
+        response = await self._request(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
         return list(response.identities)
 
     # --- sending requests -------------------------------------------------------------------------
@@ -424,13 +426,13 @@ class Operations:
     ) -> Awaitable[T]:
         server_path = self._chroot.to_server(path)
         if watch is None:
-            return self._ask(opcode, jute.buffer(server_path) + b"\0", path, decode)
+            return self._request(opcode, jute.buffer(server_path) + b"\0", path, decode)
         register_watch = self._watch_on_success(kind, server_path, watch)
         if opcode is Opcode.EXISTS:
             register_watch = self._watch_existence(server_path, watch)
-        return self._ask(opcode, PathWatchRequest(server_path, True).encode(), path, decode, register_watch)
+        return self._request(opcode, PathWatchRequest(server_path, True).encode(), path, decode, register_watch)
 
-    async def _ask(
+    async def _request(
         self,
         opcode: int,
         body: bytes,
@@ -438,7 +440,7 @@ class Operations:
         decode: Callable[[Reader], T],
         on_reply: Callable[[int], None] | None = None,
     ) -> T:
-        reply = await self._carrier.request(opcode, body, on_reply)
+        reply = await self._sender.request(opcode, body, on_reply)
         if reply.code != 0:
             raise error_for(reply.code, path, opcode, self._chroot.prefix)
         return decode(reply.body)

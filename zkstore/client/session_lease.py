@@ -75,7 +75,7 @@ class SessionLease:
 
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback` in the loop when the session ends, or now if it has. Returns a function to undo this."""
-        self._session.heed_deadline()
+        self._session.check_deadline()
         if self._life.failure is not None:
             callback()
             return lambda: None
@@ -106,13 +106,13 @@ class SessionLease:
         To get such confirmations, the client sends an empty write eight times per timeout, unless you write anyway.
         """
         session, deadline = self._session, self._life.deadline
-        session.heed_deadline()
+        session.check_deadline()
         deadline.rely(self._life.now())
-        session.look_again()
+        session.reschedule_timers()
         try:
             yield
         finally:
-            session.heed_deadline()  # Otherwise the laxer deadline would revive a lease that has expired.
+            session.check_deadline()  # Otherwise the laxer deadline would revive a lease that has expired.
             deadline.stop_relying()
 
 

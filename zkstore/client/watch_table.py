@@ -122,7 +122,7 @@ class WatchTable:
         watched = {path for table in self._watches.values() for path in table}
         return sorted(self._to_user(path) for path in watched if self.is_watched(path))
 
-    def forget(self, watch: EventReceiver) -> None:
+    def discard(self, watch: EventReceiver) -> None:
         """Remove a receiver from all paths, without notifying it or the server."""
         self.fragile.pop(watch, None)
         for table in self._watches.values():
@@ -162,7 +162,7 @@ class WatchTable:
             self._gone.add(path)
         return False
 
-    def note_retold(self) -> None:
+    def on_set_watches_reply(self) -> None:
         """Record the reply to one of the requests from `set_watches`."""
         self._set_watches_in_flight -= 1
 

@@ -26,7 +26,7 @@ class BackupOrigin(Protocol):
     """The source of a backup: an `inspection.source.Source`, or a server that is queried over the network."""
 
     @property
-    def facts(self) -> SourceFacts:
+    def info(self) -> SourceFacts:
         """The summary of the source."""
         ...
 
@@ -86,7 +86,7 @@ def write(
     images: list[ImagePlace] = []
     log: LogPlace | None = None
     segments = 0
-    reach = source.facts.reach[-1] if source.facts.reach else None
+    reach = source.info.reach[-1] if source.info.reach else None
     if with_history and reach is not None and reach.first_zxid < view.zxid:
         oldest = source.view(reach.first_zxid)
         images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
@@ -95,7 +95,7 @@ def write(
     images.append(writer.image(view, crc))
     if source.damage:
         raise source.damage[0]
-    facts = source.facts
+    facts = source.info
     committed_zxid = view.zxid if facts.is_committed else min(view.zxid, facts.committed_zxid)
     index = Index(
         made_ms=time.time_ns() // 1_000_000,
@@ -127,7 +127,7 @@ def write(
 
 def _crc_at(source: BackupOrigin, zxid: int) -> int:
     """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
-    facts = source.facts
+    facts = source.info
     known = {facts.end.zxid: facts.end.crc, facts.start.zxid: facts.start.crc}
     for image in (facts.checkpoint, *facts.snapshots):
         if image is not None:
@@ -200,12 +200,12 @@ class _Writer:
                 blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
                 written += size
                 size, waiting = 0, []
-                self._progress(f"{so_far(written >> 10, source.facts.log_used_bytes >> 10)} KiB of history written")
+                self._progress(f"{so_far(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written")
         if waiting:
             blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
         if source.damage:
             raise source.damage[0]
-        times = source.time_ms_at(start[0] + 1) or source.facts.first_time_ms, source.time_ms_at(end[0])
+        times = source.time_ms_at(start[0] + 1) or source.info.first_time_ms, source.time_ms_at(end[0])
         return count, LogPlace(start, end, *times, tuple(blocks))
 
     def end(self, index: Index) -> None:

@@ -156,11 +156,11 @@ def _build(
             digest += crc32(znode[1], crc32(znode[0]))
             if len(batch) == _BATCH_ZNODES:
                 count += len(batch)
-                incoming.put_for_good(batch)
+                incoming.put_incoming(batch)
                 batch = []
                 progress(f"{so_far(count, expected)} znodes written")
         count += len(batch)
-        incoming.put_for_good(batch)
+        incoming.put_incoming(batch)
         digest &= DIGEST_MASK
         if not zxid and digest != Tree.new().digest:
             zxid = 1  # At zxid 0, each server assumes that all others have the same empty tree.
@@ -169,7 +169,7 @@ def _build(
         incoming.finish(Mark(zxid, digest, crc, restarts_log=True), sessions)
         store.log.set_epochs(epochs)
         if gives_up_later:
-            store.log.set_given_up(zxid, epochs.accepted + 1 << 32)
+            store.log.set_discarded_zxids(zxid, epochs.accepted + 1 << 32)
         of_all = f" of {count:,} znodes"
         incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")

@@ -60,14 +60,14 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
         return Repaired(landed, salvaging.left_out(source, landed.zxid))
     raise StorageError(
         "no tree in here is intact, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
-        where=source.facts.path,
+        where=source.info.path,
         advice="Restore a backup (`zkstore restore`). In an ensemble, start this server with an empty directory"
         " instead: the others send it everything",
     )
 
 
 def _land(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> Landed:
-    epochs = source.facts.epochs or Epochs(0, 0)
+    epochs = source.info.epochs or Epochs(0, 0)
     return new_directory.land(
         root, checked(view), view.sessions, view.zxid, epochs, progress, expected=znode_count(view), gives_up_later=True
     )

@@ -136,7 +136,7 @@ class BackupLog:
                 if segment.last_zxid > after_zxid and segment.first_zxid <= up_to_zxid:
                     yield segment
 
-    def holding(self, zxid: int) -> Segment | None:
+    def segment_at(self, zxid: int) -> Segment | None:
         blocks = self._place.blocks
         number = bisect_right(blocks, zxid, key=_FIRST) - 1
         if number < 0:

@@ -116,15 +116,15 @@ class _Check:
 
     def __init__(self, source: Source, progress: Callable[[str], None]) -> None:
         self._source = source
-        self._log_path = source.facts.log_path or source.facts.path
+        self._log_path = source.info.log_path or source.info.path
         self._progress = progress
         self._findings: dict[str, Finding] = {}
         self._files = self._images = self._znodes = self._segments = self._txns = 0
         self._znodes_seen = self._znodes_expected = 0
 
     def run(self) -> Checked:
-        facts = self._source.facts
-        for trouble in facts.troubles:
+        facts = self._source.info
+        for trouble in facts.problems:
             self._add_message(trouble)
         images = [image for image in (*facts.snapshots, facts.checkpoint) if image is not None]
         is_begun = facts.log_path is not None and bool(facts.start.zxid or images)
@@ -170,7 +170,7 @@ class _Check:
     def _add_message(self, message: str, where: Path | None = None, zxid: int | None = None) -> None:
         """Add a finding from a message. Pass `where` unless the message already names the location."""
         text = message if where is None else f"{where}: {message}"
-        self._findings.setdefault(text, Finding(str(where or self._source.facts.path), zxid, text))
+        self._findings.setdefault(text, Finding(str(where or self._source.info.path), zxid, text))
 
     def _check_structure(self, file: Path) -> None:
         """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check."""
@@ -201,7 +201,7 @@ class _Check:
 
     def _check_log(self) -> None:
         """Check the CRCs and the chain, and that each txn can be read."""
-        facts, size = self._source.facts, 0
+        facts, size = self._source.info, 0
         for segment in self._source.segments(facts.start.zxid, _LAST_ZXID):
             self._segments += 1
             try:
@@ -219,7 +219,7 @@ class _Check:
     def _check_image(self, image: ImageFacts) -> None:
         """Check an image's znodes, and their digest."""
         self._images += 1
-        damage, checkpoint = self._source.damage, self._source.facts.checkpoint
+        damage, checkpoint = self._source.damage, self._source.info.checkpoint
         known, place = len(damage), image.path
         try:
             view = self._source.view(image.zxid)
@@ -238,7 +238,7 @@ class _Check:
 
     def _check_replay(self, images: list[ImageFacts]) -> None:
         """Replay the log from each image to the next one, and to its end, and compare the digests."""
-        facts = self._source.facts
+        facts = self._source.info
         if not facts.has_segments:
             return
         images = [image for image in images if image.zxid >= facts.start.zxid]
@@ -261,7 +261,7 @@ class _Check:
         for done, (begin, end) in enumerate(stretches):
             self._progress(f"step 3/3: {so_far(done, len(stretches))} stretches of the log replayed")
             try:
-                arrived = self._source.lead(begin, end)
+                arrived = self._source.replay(begin, end)
             except MovedOnError:
                 continue  # A running server has just replaced the image.
             except StorageError as error:

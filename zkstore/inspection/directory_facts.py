@@ -47,7 +47,7 @@ def of_directory(path: Path, log_directory: Path | None) -> Gathered:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     layout = directory_.locate(path, log_directory)
     facts = SourceFacts(path, "data directory")
-    troubles = facts.troubles
+    troubles = facts.problems
     try:
         store_id = directory_.store_id(layout)
         if store_id is None:
@@ -84,7 +84,7 @@ def time_text(time_ms: int) -> str:
 def time_ms_at(log: LogPart, zxid: int) -> int | None:
     """Return when a txn was proposed, or None if the log does not have it or cannot be read there."""
     try:
-        segment = log.holding(zxid)
+        segment = log.segment_at(zxid)
         if segment is None or segment.last_zxid < zxid:
             return None
         return segments_.txns(segment)[zxid - segment.first_zxid].time_ms
@@ -97,7 +97,7 @@ def time_ms_at(log: LogPart, zxid: int) -> int | None:
 
 def _open_log(layout: DataDirectory, facts: SourceFacts) -> StoredLog | None:
     if not (layout.log / "data.mdb").exists():
-        facts.troubles.append(
+        facts.problems.append(
             f"{layout.log}: there is no log. If it is kept elsewhere, name that directory with --log-directory"
         )
         return None
@@ -107,17 +107,17 @@ def _open_log(layout: DataDirectory, facts: SourceFacts) -> StoredLog | None:
     except FormatTooNewError:
         raise
     except StorageError as error:
-        facts.troubles.append(str(error))
+        facts.problems.append(str(error))
         return None
     facts.formats["log"] = log.format_version
     facts.formats["segment"] = segments_.FORMAT_VERSION
     facts.epochs = log.epochs
     facts.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
     facts.start, facts.end = log.start, log.end
-    facts.has_segments, facts.awaiting = log.has_segments, len(log.awaiting)
+    facts.has_segments, facts.awaiting = log.has_segments, len(log.unflushed)
     facts.log_used_bytes, facts.log_file_bytes = log.used_bytes, log.size_bytes
     facts.history_bytes_max, facts.forgotten = log.history_bytes_max, log.forgotten
-    facts.troubles += log.troubles
+    facts.problems += log.problems
     return log
 
 
@@ -139,7 +139,7 @@ def _images(layout: DataDirectory, facts: SourceFacts) -> list[tuple[int, Opener
             continue
         except StorageError as error:
             if place.exists():  # Otherwise a running server has just purged it.
-                facts.troubles.append(str(error))
+                facts.problems.append(str(error))
             continue
         if kind == "checkpoint":
             facts.checkpoint = image_facts
@@ -205,7 +205,7 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: S
     if not image.mark.restarts_log:
         return log
     log.close()
-    facts.troubles.append(
+    facts.problems.append(
         f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
         " and are removed at the next start"
     )
@@ -225,7 +225,7 @@ def _measure(
             facts.start = facts.end = SegmentEnd(newest, 0)
     else:
         if log.end.zxid < newest:
-            facts.troubles.append(
+            facts.problems.append(
                 f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
             )
             facts.end = SegmentEnd(newest, 0)
@@ -248,10 +248,10 @@ def _committed_zxid(log: StoredLog) -> int:
     Normally that is the zxid of the digest in the newest segment. Everything is committed on a standalone server, and
     on an observer of an Apache leader whose ensemble is in sync.
     """
-    if log.settled_epoch and log.settled_epoch == log.epochs.accepted:
+    if log.committed_epoch and log.committed_epoch == log.epochs.accepted:
         return log.end.zxid
     try:
-        segment = log.holding(log.end.zxid)
+        segment = log.segment_at(log.end.zxid)
     except DamageError:
         return 0
     return 0 if segment is None else segment.digest_zxid
@@ -267,6 +267,6 @@ def _read_markers(layout: DataDirectory, facts: SourceFacts) -> None:
     try:
         facts.clean = read_clean_note(layout.clean)
     except DamageError as error:
-        facts.troubles.append(str(error))
+        facts.problems.append(str(error))
     facts.holder = holder_of(layout.root)
     facts.pasts = former_history.copies(layout)

@@ -92,7 +92,7 @@ class SourceFacts:
     history_bytes_max: int | None = None
     forgotten: list[ForgottenNote] = field(default_factory=list)
     pasts: list[Path] = field(default_factory=list)
-    troubles: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
 
     @property
     def is_committed(self) -> bool:

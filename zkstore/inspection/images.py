@@ -61,9 +61,9 @@ class StoredImage:
         return self._short.root.entries + self._long.root.entries
 
     @property
-    def troubles(self) -> list[str]:
+    def problems(self) -> list[str]:
         """Messages about a damaged meta page, if the file is readable anyway."""
-        return self._file.troubles
+        return self._file.problems
 
     def sessions(self) -> dict[int, SessionRecord]:
         try:

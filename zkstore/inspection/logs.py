@@ -44,8 +44,8 @@ class StoredLog:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.troubles: list[str] = []
-        self.awaiting: list[Segment] = []
+        self.problems: list[str] = []
+        self.unflushed: list[Segment] = []
         self._file = PageFile(path / "data.mdb")
         try:
             self._open()
@@ -66,7 +66,7 @@ class StoredLog:
             if b"format_version" in facts:
                 refuse_unknown(self.format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
             self.epochs = Epochs(*facts.get(b"epochs", (0, 0)))
-            self.settled_epoch: int = facts.get(b"settled_epoch", 0)
+            self.committed_epoch: int = facts.get(b"settled_epoch", 0)
             self.start = SegmentEnd(*facts.get(b"start", (0, 0)))
             self.forgotten = [ForgottenNote(*fields) for fields in facts.get(b"forgotten", ())]
         except TypeError as error:
@@ -77,7 +77,7 @@ class StoredLog:
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
         self.used_bytes = self._retrying(self._bytes_of)
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
-        self.troubles += self._file.troubles
+        self.problems += self._file.problems
         self.end = self._find_end()
         for _ in range(_JOURNAL_ATTEMPTS):
             if self._load_unflushed(journal_state, is_last=False):
@@ -85,8 +85,8 @@ class StoredLog:
             journal_state, self.end = self._read_journal(), self._find_end()
         else:
             self._load_unflushed(journal_state, is_last=True)
-        self.troubles = list(dict.fromkeys(self.troubles))  # Each attempt reported the same ones.
-        self.has_segments |= bool(self.awaiting)
+        self.problems = list(dict.fromkeys(self.problems))  # Each attempt reported the same ones.
+        self.has_segments |= bool(self.unflushed)
 
     @property
     def size_bytes(self) -> int:
@@ -125,13 +125,13 @@ class StoredLog:
             previous, before = SegmentEnd(segment.last_zxid, segment.crc), segment.last_zxid
             if segment.last_zxid > after_zxid:
                 yield segment
-        for segment in self.awaiting:
+        for segment in self.unflushed:
             # Skip those that a running server has flushed to the table since.
             if max(after_zxid, before) < segment.last_zxid and segment.first_zxid <= up_to_zxid:
                 yield segment
 
-    def holding(self, zxid: int) -> Segment | None:
-        for segment in reversed(self.awaiting):
+    def segment_at(self, zxid: int) -> Segment | None:
+        for segment in reversed(self.unflushed):
             if segment.first_zxid <= zxid:
                 return segment
         row = self._retrying(lambda by_name: _row_holding(by_name[b"segments"], max(zxid, 0)))
@@ -199,9 +199,9 @@ class StoredLog:
 
     def _find_end(self) -> SegmentEnd:
         try:
-            newest = self.holding((1 << 63) - 1)
+            newest = self.segment_at((1 << 63) - 1)
         except DamageError as error:
-            self.troubles.append(str(error))
+            self.problems.append(str(error))
             end = self.start
             damage: list[DamageError] = []
             for segment in self.segments(self.start.zxid, (1 << 63) - 1, damage=damage):
@@ -220,14 +220,14 @@ class StoredLog:
             generation = GenerationFile(self.path / "generation", read_only=True)
             generation.close()
         except StorageError as error:
-            self.troubles.append(str(error))
+            self.problems.append(str(error))
             return None
         if generation.current.is_closed:
             return None
         try:
             return generation.current, journal.read(self.path / "journal")
         except StorageError as error:
-            self.troubles.append(str(error))
+            self.problems.append(str(error))
             return generation.current, None
 
     def _load_unflushed(self, journal_state: tuple[Generation, bytes | None] | None, *, is_last: bool) -> bool:
@@ -239,13 +239,13 @@ class StoredLog:
         if generation is None or content is None:
             return True
         try:
-            self.awaiting = journal.segments(content, generation, *self.end, where=self.path / "journal")
+            self.unflushed = journal.segments(content, generation, *self.end, where=self.path / "journal")
         except DamageError as error:
             if is_last:
-                self.troubles.append(str(error))
+                self.problems.append(str(error))
             return False
-        if self.awaiting:
-            self.end = SegmentEnd(self.awaiting[-1].last_zxid, self.awaiting[-1].crc)
+        if self.unflushed:
+            self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         return True
 
     def _zxid(self, key: bytes) -> int:

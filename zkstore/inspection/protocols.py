@@ -83,7 +83,7 @@ class LogPart(Protocol):
         If `damage` is given, damage and gaps are reported there and skipped; otherwise this raises DamageError.
         """
 
-    def holding(self, zxid: int) -> Segment | None:
+    def segment_at(self, zxid: int) -> Segment | None:
         """Return the last segment that starts at or before `zxid`, or None."""
 
     def close(self) -> None:

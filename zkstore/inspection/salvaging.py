@@ -43,19 +43,19 @@ class LeftOut(NamedTuple):
 def candidates(source: Source) -> list[int]:
     """Return the zxids at which the tree may be intact, newest first."""
     zxids_reached = set()
-    for reach in source.facts.reach:
+    for reach in source.info.reach:
         for zxid in {reach.first_zxid, reach.last_zxid}:
             zxids_reached.add(zxid)
-    images = [image for image in (*source.facts.snapshots, source.facts.checkpoint) if image is not None]
+    images = [image for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
     begins = {image.zxid for image in images} | (
-        {0} if source.facts.start.zxid == 0 and source.facts.has_segments else set()
+        {0} if source.info.start.zxid == 0 and source.info.has_segments else set()
     )
     for begin in begins:
         zxids_reached.add(begin)
-        if begin < source.facts.start.zxid:
+        if begin < source.info.start.zxid:
             continue
         try:
-            zxids_reached.add(source.lead(begin, source.facts.end.zxid).zxid)
+            zxids_reached.add(source.replay(begin, source.info.end.zxid).zxid)
         except (StorageError, StopIteration):
             continue  # The image is unreadable.
     return sorted(zxids_reached, reverse=True)
@@ -85,11 +85,11 @@ def left_out(source: Source, saved_zxid: int) -> LeftOut:
             if zxid > saved_zxid:
                 txns += 1
                 paths.update(paths_of(txn))
-    images = [image.zxid for image in (*source.facts.snapshots, source.facts.checkpoint) if image is not None]
-    clean_zxid = 0 if source.facts.clean is None else source.facts.clean.zxid
-    last_zxid = max([last_zxid, source.facts.end.zxid, clean_zxid, *images])
+    images = [image.zxid for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
+    clean_zxid = 0 if source.info.clean is None else source.info.clean.zxid
+    last_zxid = max([last_zxid, source.info.end.zxid, clean_zxid, *images])
     shown = sorted(paths)
-    damage = list(dict.fromkeys([*source.facts.troubles, *map(str, source.damage)]))
+    damage = list(dict.fromkeys([*source.info.problems, *map(str, source.damage)]))
     first_zxid = saved_zxid + 1 if last_zxid > saved_zxid else 0
     return LeftOut(
         first_zxid,
@@ -99,5 +99,5 @@ def left_out(source: Source, saved_zxid: int) -> LeftOut:
         shown[:PATHS_MAX],
         max(len(shown) - PATHS_MAX, 0),
         damage,
-        is_all=source.facts.epochs is not None,
+        is_all=source.info.epochs is not None,
     )

@@ -69,7 +69,7 @@ class Source:
     def __init__(
         self, facts: SourceFacts, images: list[tuple[int, Opener]], log: LogPart | None, close: Callable[[], None]
     ) -> None:
-        self.facts = facts
+        self.info = facts
         self.damage: list[DamageError] = []
         self._images = sorted(images, key=lambda image: image[0], reverse=True)
         self._log = log
@@ -96,10 +96,10 @@ class Source:
 
         Raises StorageError if the history does not cover that zxid, or cannot be read.
         """
-        wanted = self.facts.end.zxid if zxid is None else zxid
-        if wanted > self.facts.end.zxid:
+        wanted = self.info.end.zxid if zxid is None else zxid
+        if wanted > self.info.end.zxid:
             raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
-        start = self.facts.start.zxid
+        start = self.info.start.zxid
         bases = [opener for at, opener in self._images if at == wanted or start <= at <= wanted]
         if not bases:
             raise StorageError(f"the tree at {zxids.text(wanted)} cannot be seen any more: {self._reach_text()}")
@@ -112,7 +112,7 @@ class Source:
 
         This is for a caller that distrusts an image even though it can be opened. Errors go to `damage`.
         """
-        start = self.facts.start.zxid
+        start = self.info.start.zxid
         for at, opener in self._images:
             if at != zxid and not start <= at <= zxid:
                 continue
@@ -127,7 +127,7 @@ class Source:
             self._views.append(view)
             yield view
 
-    def lead(self, begin_zxid: int, end_zxid: int) -> Destination:
+    def replay(self, begin_zxid: int, end_zxid: int) -> Destination:
         """Replay the log from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
         from zkstore.inspection.roll_forward import roll_forward  # It imports sqlite3, which few callers need.
 
@@ -147,21 +147,21 @@ class Source:
         """
         if self._log is None:
             return
-        end = self.facts.end.zxid if up_to_zxid is None else up_to_zxid
-        yield from self._log.segments(max(after_zxid, self.facts.start.zxid), end, damage=self.damage)
+        end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
+        yield from self._log.segments(max(after_zxid, self.info.start.zxid), end, damage=self.damage)
 
     def segments_back(self, from_zxid: int | None = None) -> Iterator[Segment]:
         """Yield segments backwards from the one that holds `from_zxid`, or from the newest. Stop at a damaged one."""
-        zxid = self.facts.end.zxid if from_zxid is None else from_zxid
+        zxid = self.info.end.zxid if from_zxid is None else from_zxid
         ahead: list[Segment] = []  # the read-ahead buffer; the next segment is at its end
         count = 1
-        while self._log is not None and zxid > self.facts.start.zxid:
+        while self._log is not None and zxid > self.info.start.zxid:
             if ahead and ahead[-1].last_zxid != zxid:
                 ahead.clear()  # There is a gap.
             segment = ahead.pop() if ahead else None
             if segment is None:
                 try:
-                    segment = self._log.holding(zxid)
+                    segment = self._log.segment_at(zxid)
                 except DamageError as error:
                     self.damage.append(error)
                     return
@@ -170,8 +170,8 @@ class Source:
             yield segment
             zxid = segment.prev_zxid
             # Read ahead, because a scan is much faster than one lookup per segment.
-            if not ahead and zxid > self.facts.start.zxid:
-                ahead = [*self._log.segments(max(zxid - count, self.facts.start.zxid), zxid, damage=[])]
+            if not ahead and zxid > self.info.start.zxid:
+                ahead = [*self._log.segments(max(zxid - count, self.info.start.zxid), zxid, damage=[])]
                 count = min(2 * count, _READ_AHEAD_MAX)
 
     def follow(self, origins: OriginNotes, segment: Segment) -> None:
@@ -203,7 +203,7 @@ class Source:
         and all txns of the others are yielded. Damaged segments are skipped and reported in `damage`. `origins` must be
         as of `after_zxid`, and is updated along the way.
         """
-        end = self.facts.end.zxid if up_to_zxid is None else up_to_zxid
+        end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
         for segment in self.segments(after_zxid, end):
             if origins is not None:
                 self.follow(origins, segment)
@@ -223,7 +223,7 @@ class Source:
 
     # --- points in time ---------------------------------------------------------------------------------
 
-    def moment(self, text: str | None) -> int:
+    def resolve_or_newest(self, text: str | None) -> int:
         """Like `resolve`, but None means the newest tree.
 
         Raises StorageError if the newest tree is unknown. A data directory without its log may lack the newest writes,
@@ -231,11 +231,11 @@ class Source:
         """
         if text is not None:
             return self.resolve(text)
-        facts, newest = self.facts, self.facts.end.zxid
+        facts, newest = self.info, self.info.end.zxid
         is_whole = facts.clean is not None and facts.clean.zxid == newest
         if self._log is None and facts.kind == "data directory" and not is_whole:
             raise StorageError(
-                ". ".join(trouble.rstrip(".") for trouble in facts.troubles),
+                ". ".join(trouble.rstrip(".") for trouble in facts.problems),
                 advice=f"To get the newest tree that can be seen without it, name its moment: {zxids.text(newest)}",
             )
         return newest
@@ -257,7 +257,7 @@ class Source:
         So "the last two hours" of a server that is one hour old means everything.
         """
         return self._resolve(
-            text, moments.time_ms_of, allows_future=False, allows_before_history=self.facts.start.zxid == 0
+            text, moments.time_ms_of, allows_future=False, allows_before_history=self.info.start.zxid == 0
         )
 
     def _resolve(
@@ -273,7 +273,7 @@ class Source:
             return zxid
         now_ms = moments.now_ms()
         time_ms = time_ms_of(text, now_ms)
-        if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.facts.last_time_ms or 0) and not allows_future:
+        if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.info.last_time_ms or 0) and not allows_future:
             now = directory_facts.time_text(now_ms)
             raise StorageError(
                 f"{text!r} is {directory_facts.time_text(time_ms)}, and that is in the future: it is {now}"
@@ -287,24 +287,24 @@ class Source:
 
     def zxid_at(self, time_ms: int) -> int | None:
         """Return the last zxid at or before a time, by the leaders' clocks, or None if that is before the history."""
-        log, first = self._log, self.facts.first_time_ms
+        log, first = self._log, self.info.first_time_ms
         if log is None or first is None:
-            raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.elsewhere}")
-        last = self.facts.last_time_ms
+            raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.archive_hint}")
+        last = self.info.last_time_ms
         if last is not None and time_ms >= last:
             # Ignore earlier timestamps, because some servers start with a clock that is ahead.
-            return self.facts.end.zxid
+            return self.info.end.zxid
         if time_ms < first:
             return None
-        low, high = self.facts.start.zxid + 1, self.facts.end.zxid
+        low, high = self.info.start.zxid + 1, self.info.end.zxid
         while low < high:  # Find the last segment that starts at or before that time.
             middle = (low + high + 1) // 2
-            segment = log.holding(middle)
+            segment = log.segment_at(middle)
             if segment is None or segments_.txns(segment)[0].time_ms <= time_ms:
                 low = middle
             else:
                 high = segment.first_zxid - 1
-        holder = log.holding(low)
+        holder = log.segment_at(low)
         if holder is None:
             return None
         latest_zxid = holder.first_zxid
@@ -315,34 +315,34 @@ class Source:
 
     def time_ms_at(self, zxid: int) -> int | None:
         """Return when a txn was proposed, by the leader's clock, or None if the log does not have it."""
-        if self._log is None or not self.facts.start.zxid < zxid <= self.facts.end.zxid:
+        if self._log is None or not self.info.start.zxid < zxid <= self.info.end.zxid:
             return None
         return directory_facts.time_ms_at(self._log, zxid)
 
     @property
-    def elsewhere(self) -> str:
+    def archive_hint(self) -> str:
         """A hint for error messages that names the archives with the history from before a gap, or ""."""
         return (
-            f". The history from before a gap is in {' and '.join(map(str, self.facts.pasts))}"
-            if self.facts.pasts
+            f". The history from before a gap is in {' and '.join(map(str, self.info.pasts))}"
+            if self.info.pasts
             else ""
         )
 
     # --- internals --------------------------------------------------------------------------------
 
     def _end_text(self) -> str:
-        last = self.facts.last_time_ms
-        return zxids.text(self.facts.end.zxid) + ("" if last is None else f" ({directory_facts.time_text(last)})")
+        last = self.info.last_time_ms
+        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({directory_facts.time_text(last)})")
 
     def _reach_text(self) -> str:
-        if not self.facts.reach:
+        if not self.info.reach:
             return "nothing can be seen here"
         places = [
             zxids.text(reach.first_zxid)
             if reach.first_zxid == reach.last_zxid
             else f"{zxids.text(reach.first_zxid)} to {zxids.text(reach.last_zxid)}"
-            for reach in self.facts.reach
+            for reach in self.info.reach
         ]
-        first = self.facts.first_time_ms
+        first = self.info.first_time_ms
         since = "" if first is None else f"; the log begins at {directory_facts.time_text(first)}"
-        return f"history covers {' and '.join(places)}{since}{self.elsewhere}"
+        return f"history covers {' and '.join(places)}{since}{self.archive_hint}"

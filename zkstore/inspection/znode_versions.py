@@ -129,7 +129,7 @@ def versions(
     `origins` must be as of `history_start`, and is updated along the way. Yields nothing if the znode never existed.
     Raises StorageError if no tree can be read.
     """
-    end = source.facts.end.zxid if up_to_zxid is None else up_to_zxid
+    end = source.info.end.zxid if up_to_zxid is None else up_to_zxid
     begin = begin_of(source)
     if end < begin:
         raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} is before that")
@@ -160,9 +160,9 @@ def versions(
 
 def begin_of(source: Source) -> int:
     """Return the oldest zxid from which the log can be replayed. Raises StorageError if no tree can be read."""
-    if not source.facts.reach:
-        raise StorageError("nothing can be seen here", where=source.facts.path)
-    return source.facts.reach[-1].first_zxid
+    if not source.info.reach:
+        raise StorageError("nothing can be seen here", where=source.info.path)
+    return source.info.reach[-1].first_zxid
 
 
 def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | None = None) -> dict[int, SessionLife]:

@@ -133,7 +133,7 @@ def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
     """Set a znode's data and version, and return the new Stat in wire format."""
     _, _, _, time_ms, path, data, version = txn
     if path in tree.late_counts.owed:
-        tree.settle()
+        tree.flush_counts()
     before = tree.records[path]
     is_special = path in tree.special
     end = records_.image_end(before) if is_special else len(before)
@@ -155,7 +155,7 @@ def set_data(tree: Tree, zxid: int, txn: SetDataFields) -> bytes:
 def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
     """Set a znode's ACL and aversion, and return the new record. mzxid and mtime do not change."""
     _, _, _, _, path, acl, aversion = txn
-    tree.settle()
+    tree.flush_counts()
     before = tree.records[path]
     stat = records_.stat_of(before)._replace(aversion=aversion)
     owner, entries = tree.stored_owner(path), tuple(Acl(*entry) for entry in acl)
@@ -212,7 +212,7 @@ def apply(tree: Tree, zxid: int, txn: Txn) -> None:
 def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
     """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
-    tree.late_counts.keep()
+    tree.late_counts.begin()
     siblings: Siblings | None = None  # the current batch of creates, not yet counted by their parent
     for zxid, txn in enumerate(txns, first_zxid):
         if type(txn) is CreateTxn and txn[0] == CREATE and txn[6] is None and not txn[7]:
@@ -247,7 +247,7 @@ def _count_children(tree: Tree, parent: bytes, zxid: int, changes: int, differen
     """Update a parent's cversion, numChildren and pzxid after children were created or deleted."""
     before = tree.records[parent]
     end = len(before)
-    if end > LONG_BYTES and tree.late_counts.are_kept:
+    if end > LONG_BYTES and tree.late_counts.is_active:
         tree.late_counts.add(parent, changes, difference, zxid)
         return
     if parent in tree.special:

@@ -54,7 +54,7 @@ class Wanted(NamedTuple):
             return path.startswith(SCRATCH)
         return path == self.path or (self.with_subtree and path.startswith(self.path.rstrip(b"/") + b"/"))
 
-    def may_stand_in(self, content: bytes) -> bool:
+    def may_occur_in(self, content: bytes) -> bool:
         """Return whether these raw bytes could mention a covered znode. This is a quick prefilter."""
         return self.path in content or SCRATCH in content
 
@@ -65,7 +65,7 @@ class PastVersions:
     Attributes:
         count: The number of versions to erase.
         scratches: The number of additional versions of scratch znodes.
-        are_there: Whether the log holds any such version, or digests that cover one. Scratch znodes do not count.
+        any_found: Whether the log holds any such version, or digests that cover one. Scratch znodes do not count.
         last_zxid: The zxid of the last change to a covered znode.
     """
 
@@ -73,7 +73,7 @@ class PastVersions:
         self.wanted = wanted
         self.as_of_zxid = as_of_zxid
         self.count = self.scratches = self.last_zxid = 0
-        self.are_there = False
+        self.any_found = False
         self._newest: dict[bytes, tuple[int, int] | None] = {}
         self._live: dict[bytes, tuple[int, int]] = {}  # the zxid that set the data, and its hash
         self._past: dict[bytes, set[int]] = {}
@@ -87,7 +87,7 @@ class PastVersions:
         if data and data != stand_in(data):
             self._live[path] = (zxid, hash(data))
 
-    def follow(self, zxid: int, txn: Txn) -> None:
+    def scan(self, zxid: int, txn: Txn) -> None:
         """Scan the next txn."""
         if zxid > self.as_of_zxid:
             return
@@ -114,11 +114,11 @@ class PastVersions:
                 merged[-1] = merged[-1][0], max(end, merged[-1][1])
             else:
                 merged.append((begin, end))
-        self._ranges = merged if self.are_there else []
+        self._ranges = merged if self.any_found else []
         self._starts = [begin for begin, _ in self._ranges]
 
     @property
-    def were_any(self) -> bool:
+    def ever_existed(self) -> bool:
         """Whether any covered znode is known to have existed."""
         return any(not path.startswith(SCRATCH) for path in self._newest)
 
@@ -127,14 +127,14 @@ class PastVersions:
         """The sorted paths whose current data equals a version that is to be erased."""
         return sorted(path for path, (_, data) in self._live.items() if data in self._past.get(path, ()))
 
-    def were_there(self, zxid: int) -> bool:
+    def present_at(self, zxid: int) -> bool:
         """Return whether the tree at `zxid` held any data that is to be erased."""
         at = bisect_right(self._starts, zxid) - 1
         return at >= 0 and zxid < self._ranges[at][1]
 
     def forget(self, zxid: int, txn: Txn) -> Txn:
         """Return the txn with superseded data replaced, or the same object if it has none."""
-        if zxid > self.as_of_zxid or not self.are_there:
+        if zxid > self.as_of_zxid or not self.any_found:
             return txn
         if isinstance(txn, MultiTxn):
             changes = tuple(self._without(zxid, part, change) for part, change in enumerate(txn.changes))
@@ -153,7 +153,7 @@ class PastVersions:
     def _end(self, path: bytes, live: tuple[int, int], zxid: int) -> None:
         since_zxid, data = live
         is_scratch = path.startswith(SCRATCH)
-        self.are_there |= not is_scratch
+        self.any_found |= not is_scratch
         self._ranges.append((since_zxid, zxid))
         if since_zxid != _BEFORE:
             self.count += not is_scratch

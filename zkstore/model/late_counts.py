@@ -21,21 +21,21 @@ class LateCounts:
     """The child changes that have not been written to their parents' records yet.
 
     Attributes:
-        are_kept: Whether updates are being deferred, which is from `begin` to the end of the segment.
+        is_active: Whether updates are being deferred, which is from `begin` to the end of the segment.
         owed: For each parent's path: (number of changes, change in the number of children, last zxid).
     """
 
-    __slots__ = ("_heads", "are_kept", "owed")
+    __slots__ = ("_heads", "is_active", "owed")
 
     def __init__(self) -> None:
-        self.are_kept = False
+        self.is_active = False
         self.owed: dict[bytes, tuple[int, int, int]] = {}
         # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
         self._heads: dict[bytes, int] = {}
 
-    def keep(self) -> None:
+    def begin(self) -> None:
         """Start deferring updates, at the start of a segment."""
-        self.are_kept = True
+        self.is_active = True
 
     def add(self, parent: bytes, changes: int, difference: int, zxid: int) -> None:
         """Record that children of `parent` were created or deleted."""
@@ -44,7 +44,7 @@ class LateCounts:
             changes, difference = changes + owed[0], difference + owed[1]
         self.owed[parent] = changes, difference, zxid
 
-    def settle(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> None:
+    def flush(self, records: dict[bytes, bytes], touched: dict[bytes, bytes | None]) -> None:
         """Write the deferred updates to the records."""
         for path, owed in self.owed.items():
             before = records[path]
@@ -58,7 +58,7 @@ class LateCounts:
 
         Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.
         """
-        self.are_kept = False
+        self.is_active = False
         if self._heads:
             for path in self._heads.keys() & touched.keys():
                 del self._heads[path]
@@ -75,5 +75,5 @@ class LateCounts:
                 head = self._heads[path] = crc32(memoryview(before)[:at], crc32(path))
             difference += crc32(after[at:], head) - crc32(before[at:], head)
         if self.owed:
-            self.settle(records, touched)
+            self.flush(records, touched)
         return counted, difference

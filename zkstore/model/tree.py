@@ -325,10 +325,10 @@ class Tree:
         if session is not None:
             self.digest = self.digest - session_digest(session_id, session) & DIGEST_MASK
 
-    def settle(self) -> None:
+    def flush_counts(self) -> None:
         """Write the deferred Stat updates, so that all records are current in the middle of a segment."""
         if self.late_counts.owed:
-            self.late_counts.settle(self.records, self.touched)
+            self.late_counts.flush(self.records, self.touched)
 
     def seal(self, sum_up: SumUp = sum_up) -> None:
         """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""

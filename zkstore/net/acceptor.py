@@ -89,7 +89,7 @@ class Acceptor:
 
     def _pause(self, error: OSError, now_ms: int) -> None:
         text = f"{self._complaint}: {error.strerror}; raise the limit on open files (ulimit -n)"
-        if self._log_throttle.may_say(text, now_ms):
+        if self._log_throttle.should_log(text, now_ms):
             logger.error("%s", text)
         self._resume_ms = now_ms + _PAUSE_MS
         self._watch(0)

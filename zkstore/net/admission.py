@@ -42,12 +42,12 @@ class Admission:
         self._count = 0
         self._by_host: dict[str, _Address] = {}
 
-    def enter(self, connection: Connection) -> None:
+    def add(self, connection: Connection) -> None:
         """Count a newly opened connection."""
         self._count += 1
         self._by_host.setdefault(connection.conversation.peer[0], _Address()).connections.add(connection)
 
-    def leave(self, connection: Connection) -> None:
+    def remove(self, connection: Connection) -> None:
         """Stop counting a closed connection."""
         self._count -= 1
         host = connection.conversation.peer[0]

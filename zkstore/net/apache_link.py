@@ -40,7 +40,7 @@ class Failure(NamedTuple):
 
     dialler: Dialler
     reason: str
-    is_out_of_reach: bool
+    is_unreachable: bool
 
 
 class NoLeaderError(ProtocolError):
@@ -68,7 +68,7 @@ class Proof(NamedTuple):
     context: ssl.SSLContext | None = None
     checks_names: bool = False
     login: Callable[[], QuorumLogin] | None = None
-    is_enough: bool = False
+    were_accepted: bool = False
 
 
 @dataclass(slots=True)
@@ -163,7 +163,7 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: Interpreter, pro
 def _closed_reason(proof: Proof) -> str:
     """List the possible reasons for a closed connection, because Apache's servers do not give one."""
     # A proxy, such as Docker's, accepts connections even when the server behind it is not listening.
-    if proof.is_enough:
+    if proof.were_accepted:
         return "it closes the connection without an answer: it does not lead"
     reasons = [
         "it wants TLS (sslQuorum)"
@@ -199,7 +199,7 @@ def break_reason(error: trio.BrokenResourceError) -> str:
     """Return why a connection broke. For TLS errors trio's own message is empty, and the cause has the details."""
     cause = error.__cause__
     if isinstance(cause, ssl.SSLError):
-        return f"TLS: {PeerTls.complaint(cause)}"
+        return f"TLS: {PeerTls.describe_error(cause)}"
     return reason(cause) if isinstance(cause, OSError) else str(error) or "it was cut off"
 
 
@@ -207,7 +207,7 @@ async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> Non
     """Verify that the server's certificate matches `host`. Raises PeerMessageError or trio.BrokenResourceError."""
     await stream.do_handshake()
     names = CertificateNames.of(stream.getpeercert() or {})
-    if not names.fit(host):
+    if not names.matches(host):
         raise PeerMessageError(
             f"its certificate is for {names}, not for {host}: use a name from the certificate, or set "
             "ssl.quorum.hostnameVerification=false to accept any certificate from a trusted authority"

@@ -100,8 +100,8 @@ class ClientPort:
     ) -> None:
         self.connections: dict[int, Connection] = {}
         self._replica = replica
-        self._receive_all = self._receive_plain if replica.passes is None else replica.passes.receive_all
-        self._send_all = self._send_plain if replica.passes is None else replica.passes.send_all
+        self._receive_all = self._receive_plain if replica.extension is None else replica.extension.receive_all
+        self._send_all = self._send_plain if replica.extension is None else replica.extension.send_all
         self._settings = settings
         self._clock = clock
         self._after_input = after_input
@@ -137,7 +137,7 @@ class ClientPort:
             busy = True
             while busy:
                 back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
-                self._is_sampling = self._is_sampling or self.traffic.is_look_due(back_to_trio_s)
+                self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
                 self._wait_s = 0.0  # Other tasks may have changed the state, so the cached wait is stale.
                 while busy and time.monotonic() < back_to_trio_s:
                     busy = self.turn(may_wait=True)
@@ -172,7 +172,7 @@ class ClientPort:
         self._serve(events, reports)
         if is_sampling:
             self._is_sampling = not self.traffic.end_turn(time.perf_counter())
-        if wait_s and not (reports or self._replica.ready or self._replica.role.open_count):
+        if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
             self._wait_s = wait_s
         for report in reports:
             report()
@@ -221,7 +221,7 @@ class ClientPort:
         if plain:
             self._replica.receive_all(plain.items())
             if self._is_sampling:
-                self.traffic.look([(self._by_conversation[each], data) for each, data in plain.items()])
+                self.traffic.sample([(self._by_conversation[each], data) for each, data in plain.items()])
             self._flush_all(plain)
         if not events:
             return
@@ -243,7 +243,7 @@ class ClientPort:
             else:
                 self._receive_tls(connection, connection.channel, data)
         if self._is_sampling and arrived:
-            self.traffic.look(arrived)
+            self.traffic.sample(arrived)
         for connection, _ in arrived:
             self._flush(connection)
             if connection.channel is not None and connection.channel.is_closed:
@@ -296,13 +296,13 @@ class ClientPort:
     def _handle_eof(self, connection: Connection) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
         if (
-            connection.says_no_more
+            connection.is_half_closed
             or connection.draining_until_ms is not None
             or not _has_pending_replies(connection.conversation)
         ):
             self._lose(connection, None)
         else:
-            connection.says_no_more = True
+            connection.is_half_closed = True
             self._set_interest(connection, 0)
             self._flush(connection)
 
@@ -315,14 +315,14 @@ class ClientPort:
                 self._replica.receive(conversation, data)
                 return
         try:
-            requests = channel.unseal(data)
+            requests = channel.decrypt(data)
             if self._is_sampling:
                 self.traffic.request = requests
             self._replica.receive(conversation, requests)
         except ProtocolError as error:
-            self.traffic.failed_handshakes += conversation.state is ConversationState.GREETING
+            self.traffic.failed_handshakes += conversation.state is ConversationState.HANDSHAKE
             conversation.end(str(error))
-        conversation.out_bytes += channel.speak(conversation.out)
+        conversation.out_bytes += channel.queue_outgoing(conversation.out)
 
     # --- sending --------------------------------------------------------------------------------
 
@@ -398,10 +398,10 @@ class ClientPort:
         if conversation.state is _ENDED and not conversation.out:
             self._finish(connection)
             return
-        if connection.says_no_more and not _has_pending_replies(conversation):
+        if connection.is_half_closed and not _has_pending_replies(conversation):
             self._lose(connection, None)
             return
-        is_reading = not (self._replica.is_blocked(conversation) or connection.says_no_more)
+        is_reading = not (self._replica.is_blocked(conversation) or connection.is_half_closed)
         self._set_interest(connection, (_IN if is_reading else 0) | (_OUT if conversation.out else 0))
 
     def _set_interest(self, connection: Connection, interest: int) -> None:
@@ -437,10 +437,10 @@ class ClientPort:
         for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
             refusal = self._admission.refusal(host, self._replica.now_ms)
-            refusal = refusal or self._replica.memory.refusal(_fixed_bytes(encryption))
+            refusal = refusal or self._replica.memory.refusal_reason(_fixed_bytes(encryption))
             if refusal is not None:
                 self._replica.figures.connections_rejected += 1
-                if self._refusal_log.may_say(refusal, self._replica.now_ms):
+                if self._refusal_log.should_log(refusal, self._replica.now_ms):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -457,12 +457,12 @@ class ClientPort:
         if self._epoll.closed:
             connected.close()
             raise ConnectionRefusedError("the server has stopped")
-        if (refusal := self._replica.memory.refusal(limits.INNER_CONNECTION_BYTES)) is not None:
+        if (refusal := self._replica.memory.refusal_reason(limits.INNER_CONNECTION_BYTES)) is not None:
             connected.close()
             raise ConnectionRefusedError(refusal)
         self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
         conversation = self.connections[connected.fileno()].conversation
-        conversation.is_vouched_for = True
+        conversation.is_preauthenticated = True
         identify(self._replica, conversation, identities)
 
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
@@ -470,7 +470,7 @@ class ClientPort:
         if accepted.family != socket.AF_UNIX:
             with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
                 accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        conversation = self._replica.converse((host, port), fixed_bytes)
+        conversation = self._replica.open_connection((host, port), fixed_bytes)
         connection = Connection(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
@@ -478,7 +478,7 @@ class ClientPort:
             connection.may_be_plain = encryption is Encryption.EITHER
         self.connections[accepted.fileno()] = connection
         self._by_conversation[conversation] = connection
-        self._admission.enter(connection)
+        self._admission.add(connection)
         self._epoll.register(accepted.fileno(), _IN)
 
     # --- closing --------------------------------------------------------------------------------
@@ -492,12 +492,12 @@ class ClientPort:
             self._log_end(connection.conversation, reason)
         try:
             if connection.channel is not None:
-                connection.socket.send(connection.channel.farewell())
+                connection.socket.send(connection.channel.close_notify())
             connection.socket.shutdown(socket.SHUT_WR)
         except OSError:
             self._drop(connection, None)
             return
-        if connection.says_no_more:
+        if connection.is_half_closed:
             self._drop(connection, None)
             return
         connection.draining_until_ms = self._replica.now_ms + _DRAIN_MS
@@ -508,7 +508,7 @@ class ClientPort:
 
     def _lose(self, connection: Connection, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
-        if connection.conversation.state not in (ConversationState.LEAVING, ConversationState.ENDED):
+        if connection.conversation.state not in (ConversationState.CLOSING, ConversationState.ENDED):
             self._replica.figures.connections_lost += 1
         self._drop(connection, reason)
 
@@ -524,11 +524,11 @@ class ClientPort:
         connection.socket.close()
         del self.connections[descriptor]
         del self._by_conversation[conversation]
-        self._admission.leave(connection)
-        conversation.lost()
+        self._admission.remove(connection)
+        conversation.on_socket_closed()
 
     def _log_end(self, conversation: Conversation, reason: str) -> None:
-        if not conversation.session_id and not self._close_log.may_say(reason, self._replica.now_ms):
+        if not conversation.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
             return  # Connections without a session that close for the same reason are logged in summary.
         host, port = conversation.peer
         session = f" (session {hex_text(conversation.session_id)})" if conversation.session_id else ""
@@ -555,7 +555,7 @@ class ClientPort:
                     self._drop(connection, None)
             elif connection.conversation.state == ConversationState.ENDED:
                 self._drop_if_stalled(connection)
-            elif connection.conversation.state == ConversationState.GREETING and connection.accepted_ms <= deadline_ms:
+            elif connection.conversation.state == ConversationState.HANDSHAKE and connection.accepted_ms <= deadline_ms:
                 self.traffic.silent += 1
                 self._drop(
                     connection, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting"
@@ -601,7 +601,7 @@ def _send_some(connection: Connection) -> tuple[int, bool]:
     conversation, channel, before = connection.conversation, connection.channel, connection.sent_bytes
     out = conversation.out
     if channel is not None:
-        conversation.out_bytes += channel.seal_next(out)
+        conversation.out_bytes += channel.encrypt_next(out)
     elif not before and len(out) > 1 and conversation.out_bytes <= _JOINED_BYTES_MAX:
         out[:] = [b"".join(out)]
     frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
@@ -627,7 +627,7 @@ def _fixed_bytes(encryption: Encryption) -> int:
 
 def _has_pending_replies(conversation: Conversation) -> bool:
     """Return whether the client is still owed any replies."""
-    has_requests = conversation.waiting or conversation.state is ConversationState.JOINING
+    has_requests = conversation.waiting or conversation.state is ConversationState.CONNECTING
     return bool(conversation.out or (has_requests and conversation.state is not _ENDED))
 
 

@@ -49,7 +49,7 @@ class ClientTls(TlsChannel):
         if certificate is not None:
             self._on_client(certificate)
 
-    def speak(self, out: list[bytes]) -> int:
+    def queue_outgoing(self, out: list[bytes]) -> int:
         """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""
         pending = self.outgoing()
         if not pending:
@@ -72,11 +72,11 @@ class ClientTls(TlsChannel):
         encrypted = b""
         if len(out) > 1:
             last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
-            encrypted += self.seal(b"".join(out[:last]))
+            encrypted += self.encrypt(b"".join(out[:last]))
             out = out[last:]
-        return encrypted + self.seal(b"".join(out))
+        return encrypted + self.encrypt(b"".join(out))
 
-    def seal_next(self, out: list[bytes]) -> int:
+    def encrypt_next(self, out: list[bytes]) -> int:
         """Ensure that `out` starts with encrypted bytes, and return how much it grew. Call `sent` once they are sent.
 
         Only a small amount is encrypted at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
@@ -95,7 +95,7 @@ class ClientTls(TlsChannel):
         """Record that the socket has accepted all encrypted bytes."""
         self._is_head_encrypted = False
 
-    def farewell(self) -> bytes:
+    def close_notify(self) -> bytes:
         """Return the close_notify alert, which tells the client that the stream was not truncated."""
         with suppress(ssl.SSLError):  # Usually OpenSSL wants to wait for the client's alert; the server does not.
             self._tls.unwrap()

@@ -50,4 +50,4 @@ class Connection:
     give_up_ms: int | None = None
     unread_bytes: int = 0
     sent_bytes: int = 0
-    says_no_more: bool = False
+    is_half_closed: bool = False

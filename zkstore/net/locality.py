@@ -36,7 +36,7 @@ _TABLE_READS_MAX: Final = 3
 class Locality(IntEnum):
     """A caller's level of trust. Each level includes the rights of the previous one, and the owner is also super."""
 
-    STRANGER = 0
+    UNTRUSTED = 0
     LOCAL = 1
     OWNER = 2
 
@@ -62,14 +62,14 @@ async def over_http(
 ) -> Locality:
     """Return the locality of an HTTP request from `peer` to `own_port`."""
     if names_a_proxy(headers) or not local_sockets.is_loopback(peer[0]):
-        return Locality.STRANGER
+        return Locality.UNTRUSTED
     if is_owner(token, shown, peer[0]):
         return Locality.OWNER
     # The header proves nothing. It only avoids searching /proc for browsers and scrapers.
     claims = headers.get("user-agent", "").lower().startswith(_DIRECT_CLIENTS)
     if claims and await trio.to_thread.run_sync(_is_direct, peer, own_port, limiter=threads):
         return Locality.LOCAL
-    return Locality.STRANGER
+    return Locality.UNTRUSTED
 
 
 def _is_direct(peer: tuple[str, int], own_port: int) -> bool:

@@ -16,7 +16,7 @@ class Repetition:
         self._every_ms = every_ms
         self._logged: dict[str, tuple[int, int]] = {}  # when each was logged, and how many were suppressed since
 
-    def may_say(self, what: str, now_ms: int) -> bool:
+    def should_log(self, what: str, now_ms: int) -> bool:
         """Return whether to log the line now. Otherwise count it as suppressed."""
         if what in self._logged:
             logged_ms, count = self._logged[what]

@@ -69,7 +69,7 @@ class PeerStream:
         if self._error is not None:
             raise trio.BrokenResourceError from self._error
 
-    def say(self, data: bytes) -> int:
+    def try_send(self, data: bytes) -> int:
         """Write as much as the socket accepts without blocking, and return the number of bytes.
 
         The caller sends the rest through the stream. Over TLS, this writes nothing.

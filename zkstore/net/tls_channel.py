@@ -39,7 +39,7 @@ class TlsChannel:
         self.is_established = False
         self.is_closed = False
 
-    def unseal(self, data: bytes) -> bytes:
+    def decrypt(self, data: bytes) -> bytes:
         """Feed in received bytes, and return the plaintext, or b"" if more input is needed. Raises ProtocolError."""
         self._incoming.write(data)
         plain: list[bytes] = []
@@ -56,13 +56,13 @@ class TlsChannel:
         except ssl.SSLZeroReturnError:
             self.is_closed = True
         except ssl.SSLError as error:
-            raise ProtocolError(f"TLS: {self.complaint(error)}") from None
+            raise ProtocolError(f"TLS: {self.describe_error(error)}") from None
         return b"".join(plain)
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         """Check the other side's DER certificate once the handshake is complete. May raise ProtocolError."""
 
-    def seal(self, data: bytes) -> bytes:
+    def encrypt(self, data: bytes) -> bytes:
         """Encrypt `data`, and return it after any pending handshake messages or alerts. Raises ssl.SSLError."""
         rest = memoryview(data)
         while rest:
@@ -74,7 +74,7 @@ class TlsChannel:
         return self._outgoing.read()
 
     @classmethod
-    def complaint(cls, error: ssl.SSLError) -> str:
+    def describe_error(cls, error: ssl.SSLError) -> str:
         """Describe a TLS error for the operator."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"{cls._other_side}'s certificate is not accepted: {error.verify_message}"

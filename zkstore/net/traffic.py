@@ -59,7 +59,7 @@ class Traffic:
         self.written_bytes: dict[str, Summary] = {}
         self._began_requests = self._seen_requests = self._seen_reads = 0
 
-    def is_look_due(self, now_s: float) -> bool:
+    def is_sample_due(self, now_s: float) -> bool:
         """Return whether to sample the next turn."""
         if now_s < self._next_sample_s:
             return False
@@ -72,7 +72,7 @@ class Traffic:
         self._began_requests = self._replica.figures.requests
         self._in_bytes = self._out_bytes = 0
 
-    def look(self, arrived: Sequence[tuple[Connection, bytes]]) -> None:
+    def sample(self, arrived: Sequence[tuple[Connection, bytes]]) -> None:
         """Sample a batch of clients after their requests are processed, and before their replies are sent.
 
         Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be

@@ -42,7 +42,7 @@ def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
         raise NoAuthError(below)
     walk = WalkBack(reader.trees, before, _SCANNED_MAX)
     until = walk.last - 1
-    today = reader.trees.now()
+    today = reader.trees.current()
     found: dict[bytes, _Deletion] = {}
     last_create: dict[bytes, int] = {}  # the zxid of the last create at or below each path
     for zxid, txn in walk:
@@ -65,7 +65,7 @@ def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
         "gone": _grouped(reader, found, last_create, origins),
         "before": zxids.text(walk.last),
         "until": zxids.text(until),
-        "is_all": walk.is_all,
+        "is_all": walk.is_exhausted,
     }
 
 

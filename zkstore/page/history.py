@@ -33,7 +33,7 @@ def reach(reader: PageReader) -> dict[str, Any]:
     """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
     trees = reader.trees
     source, end = trees.source(), trees.end_zxid
-    facts = source.facts
+    facts = source.info
     ticks = []
     if facts.has_segments or facts.first_time_ms is not None:  # a backup's log has only a first time
         known, trees.times_ms = trees.times_ms, {}
@@ -96,15 +96,15 @@ def _tick_ms(source: Source, zxid: int) -> int:
 def versions(reader: PageReader, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
     trees, asker = reader.trees, reader.asker
-    today = trees.today(path)
-    asker.demand_open(path, today)
+    today = trees.current_record(path)
+    asker.check_readable(path, today)
     source = trees.source()
     begin = znode_versions.begin_of(source)
     origins = source.origins(up_to_zxid=begin)
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is What.ACL else (version.acl,)
-        if asker.sees_version(version.czxid, today, *acls_then):
+        if asker.may_see_version(version.czxid, today, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
     if not found and today is None:
         raise NoNodeError(path)
@@ -129,7 +129,7 @@ def _version_value(reader: PageReader, version: Version, origins: OriginNotes) -
 
 def who(reader: PageReader, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
     """Return the session and origin of a txn, as far as the reader may see them."""
-    if not reader.sees_people or not session_id:
+    if not reader.sees_sessions or not session_id:
         return {"session": "" if session_id else "server"}
     origin = values.origin_value(origins.at(session_id, zxid))
     return {"session": hex_text(session_id), "origin": origin}
@@ -156,7 +156,7 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
             break
         heard = walk.heard(zxid, walk.touched(txn, below), hearing)
         if hearing is not None:
-            hearing.go_before(txn)
+            hearing.step_back(txn)
         if heard:
             left -= len({path for _, path in heard})
             wanted.append((zxid, txn, heard))
@@ -179,7 +179,7 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
         "txns": found,
         "before": zxids.text(back.last),
         "until": zxids.text(until),
-        "is_all": is_all or back.is_all,
+        "is_all": is_all or back.is_exhausted,
     }
 
 
@@ -192,7 +192,7 @@ def changes(reader: PageReader, below: bytes, since: str, until: str) -> dict[st
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:
         before, after = after, before
-    if before.zxid < trees.source().facts.start.zxid:
+    if before.zxid < trees.source().info.start.zxid:
         raise StorageError("the log does not reach back that far; choose a later moment")
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}
@@ -200,9 +200,9 @@ def changes(reader: PageReader, below: bytes, since: str, until: str) -> dict[st
     for path in sorted(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
         old, new = before.get(path), after.get(path)
         what = _difference(old, new)
-        if what is None or not asker.sees_change(old, new, trees.today(path)):
+        if what is None or not asker.may_see_change(old, new, trees.current_record(path)):
             continue
-        if not asker.is_super and not asker.finds(after, path, trees.today, parents):
+        if not asker.is_super and not asker.may_discover(after, path, trees.current_record, parents):
             continue
         if len(found) == _CHANGES_MAX:
             is_cut = True

@@ -64,7 +64,7 @@ class Stream:
         self._turn = turn
         # One component of the tab may have read a change since the last poll. The others must still be notified.
         self._pending = dict(self._changes())
-        tree = self._reader.trees.now()
+        tree = self._reader.trees.current()
         records: dict[bytes, bytes | None] = {}
         size = 0
         for path_, known in list(shown.items())[:WATCHED_MAX]:
@@ -78,7 +78,7 @@ class Stream:
 
     async def feed(self, emit: Give) -> None:
         """Send changes until the user logs out, or until cancelled."""
-        now = self._reader.trees.now
+        now = self._reader.trees.current
         zxid, sent_s = -1, -1
         while self.visitor is None or not self.visitor.has_left:
             tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
@@ -93,7 +93,7 @@ class Stream:
             await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
 
     def _changes(self) -> list[tuple[bytes, str]]:
-        get = self._reader.trees.now().get
+        get = self._reader.trees.current().get
         found, self._pending = self._pending, {}
         for path, known in self._records.items():
             record = get(path)
@@ -104,7 +104,7 @@ class Stream:
         return [(path, what) for path, what in found.items() if what and self._may_read(self._records.get(path))]
 
     def _may_read(self, record: bytes | None) -> bool:
-        return record is None or self._reader.asker.may(acls.READ, records_.acl_of(record))
+        return record is None or self._reader.asker.has_permission(acls.READ, records_.acl_of(record))
 
 
 def _difference(before: Known, after: Known) -> str:

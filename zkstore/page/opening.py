@@ -51,13 +51,13 @@ def of_server(server: ServerOfPage) -> Opened:
     replica, config = server.replica, server.view.config()
     settings = replica.settings
     trees = Trees(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
-    server.forgetting.readers.append(trees.look_anew)
+    server.forgetting.readers.append(trees.invalidate)
     sessions = Sessions(server.port.adopt, descriptors.http_bounds().sessions)
     live = Live(server.view, replica, sessions, tells_history=config.history_enabled)
     number = config.client_port or config.secure_client_port
     page = Page(f"port {number}", trees, Visitors(f"zkstore-{number}", settings), live)
     questions = Questions(page)
-    first = web_page.routes(questions.first_answers)
+    first = web_page.routes(questions.preloaded_responses)
     return Opened(page, [*first, *questions.routes(), *Orders(page).routes(), *StorageApi(page).routes()], sessions)
 
 
@@ -67,4 +67,4 @@ def of_files(place: Path, log_directory: Path | None) -> Opened:
     trees.source()
     page = Page(str(place), trees, Visitors("zkstore-files", None), None)
     questions = Questions(page)
-    return Opened(page, [*web_page.routes(questions.first_answers), *questions.routes()], None)
+    return Opened(page, [*web_page.routes(questions.preloaded_responses), *questions.routes()], None)

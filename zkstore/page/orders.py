@@ -57,15 +57,15 @@ class Orders:
         page, given = self._page, await parameters.body(request)
         log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields))
         try:
-            identities = page.visitors.prove(request, log_in)
-            page.demand_enough(request, identities)
+            identities = page.visitors.authenticate(request, log_in)
+            page.require_sufficient_identities(request, identities)
         except AuthFailedError:
             await trio.sleep(_WRONG_PASSWORD_S)
             raise
         visitor = page.visitors.of(request)
         if visitor is not None:
-            page.visitors.leave(visitor)
-        visitor = page.visitors.welcome()
+            page.visitors.remove(visitor)
+        visitor = page.visitors.create()
         visitor.identities = tuple(dict.fromkeys(identities))
         headers = page.visitors.headers(request, visitor)
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
@@ -73,11 +73,11 @@ class Orders:
     async def _log_out(self, request: Request) -> Response:
         visitor = self._page.visitors.of(request)
         if visitor is not None:
-            self._page.visitors.leave(visitor)
+            self._page.visitors.remove(visitor)
             if self._page.live is not None:
-                self._page.live.sessions.forget(visitor)
+                self._page.live.sessions.close(visitor)
         # An owner that has logged in as another user goes back to being the owner.
-        is_owner_leaving = visitor is not None and request.is_owners and has_super(visitor.identities)
+        is_owner_leaving = visitor is not None and request.is_from_owner and has_super(visitor.identities)
         headers = owner_link.forgetting(request) if is_owner_leaving else {}
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 
@@ -125,8 +125,8 @@ class Orders:
         client, visitor = await self._page.client(request)
         path, version, count = self._path_of(given), parameters.version_of(given), parameters.whole(given, "count")
         await writing.demand_same(client, path, parameters.czxid_of(given))
-        with self._page.at_work(client):
-            count = await writing.delete(client, self._page.trees.now(), path, version, count)
+        with self._page.keep_session_open(client):
+            count = await writing.delete(client, self._page.trees.current(), path, version, count)
         return self._done(request, visitor, {"count": count})
 
     async def _acl(self, request: Request) -> Any:
@@ -135,9 +135,9 @@ class Orders:
         path, acl, version = self._path_of(given), self._acl_of(given), parameters.version_of(given)
         with_subtree, bytes_max = parameters.flag(given, "with_subtree"), self._page.frame_bytes_max
         await writing.demand_same(client, path, parameters.czxid_of(given))
-        with self._page.at_work(client):
+        with self._page.keep_session_open(client):
             count = await writing.set_acl(
-                client, self._page.trees.now(), path, acl, version, with_subtree=with_subtree, bytes_max=bytes_max
+                client, self._page.trees.current(), path, acl, version, with_subtree=with_subtree, bytes_max=bytes_max
             )
         return self._done(request, visitor, {"count": count})
 
@@ -145,10 +145,10 @@ class Orders:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
         target = self._path_of(given, "target")
-        with self._page.at_work(client):
+        with self._page.keep_session_open(client):
             count, warnings = await writing.copy(
                 client,
-                self._page.trees.now(),
+                self._page.trees.current(),
                 self._path_of(given),
                 target,
                 moves=parameters.flag(given, "moves"),
@@ -162,7 +162,7 @@ class Orders:
         """
         target = self._path_of({"path": parameters.demanded(request, "path")})
         client, visitor = await self._page.client(request)  # authorise first, so that only a permitted user can upload
-        with self._page.at_work(client):
+        with self._page.keep_session_open(client):
             file = await request.read()
             memory.borrow((writing.PLANNED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
             count, warnings = await writing.bring_in(client, file, target, self._page.frame_bytes_max)
@@ -184,14 +184,16 @@ class Orders:
     async def _undo(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        undo = await self._page.planned(request, given)
+        undo = await self._page.plan_undo(request, given)
         if undo_review.mark(undo) != given.get("mark"):
             raise ConflictError("somebody has changed these znodes meanwhile. Open the undo again to review it")
-        with self._page.at_work(client):
+        with self._page.keep_session_open(client):
             warnings = await undo_review.carry_out(client, undo, self._page.frame_bytes_max)
         return self._done(request, visitor, {"count": len(undo.plan.steps)}, warnings)
 
     async def _count(self, request: Request) -> Any:
         path = self._path_of(await parameters.body(request))
         client, visitor = await self._page.client(request)
-        return self._done(request, visitor, {"count": len(await writing.below(client, self._page.trees.now(), path))})
+        return self._done(
+            request, visitor, {"count": len(await writing.below(client, self._page.trees.current(), path))}
+        )

@@ -128,20 +128,20 @@ class Page:
     def reader(self, request: Request) -> PageReader:
         """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
         if self.live is None:
-            if not request.is_owners:
+            if not request.is_from_owner:
                 raise NoAuthError
-            return PageReader(self.trees, HistoryAsker((SUPER,)), sees_people=True)
+            return PageReader(self.trees, HistoryAsker((SUPER,)), sees_sessions=True)
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
-        if not rights.is_let_in or (reads_history and not is_trusted and not self.live.tells_history):
+        if not rights.is_admitted or (reads_history and not is_trusted and not self.live.tells_history):
             raise NoAuthError
-        return PageReader(self.trees, rights.asker, sees_people=is_trusted)
+        return PageReader(self.trees, rights.access, sees_sessions=is_trusted)
 
-    def sees_past(self, request: Request) -> bool:
+    def sees_history(self, request: Request) -> bool:
         """Return whether the caller may read history."""
         try:
-            return self.reader(request).sees_people or (self.live is not None and self.live.tells_history)
+            return self.reader(request).sees_sessions or (self.live is not None and self.live.tells_history)
         except NoAuthError:
             return False
 
@@ -151,12 +151,12 @@ class Page:
 
     def demands_log_in(self, request: Request) -> bool:
         """Return whether the caller must log in before the server serves it."""
-        return self.live is not None and not self.rights(request).is_let_in
+        return self.live is not None and not self.rights(request).is_admitted
 
-    def demand_enough(self, request: Request, identities: Sequence[Identity]) -> None:
+    def require_sufficient_identities(self, request: Request, identities: Sequence[Identity]) -> None:
         """Raise AuthFailedError if these identities do not satisfy the server's authentication requirements."""
-        if self.live is not None and not Rights(self.live.view, request, identities).is_let_in:
-            schemes = " or ".join(sorted(self.live.replica.settings.demanded_schemes)) or "sasl or with a certificate"
+        if self.live is not None and not Rights(self.live.view, request, identities).is_admitted:
+            schemes = " or ".join(sorted(self.live.replica.settings.required_schemes)) or "sasl or with a certificate"
             error = AuthFailedError(identities[0].scheme)
             error.add_note(f"everybody has to log in by {schemes}")
             raise error
@@ -170,18 +170,18 @@ class Page:
         """
         if self.live is None or not (rights := self.rights(request)).may_write:
             raise NoAuthError
-        await rights.demand_known_name()
+        await rights.check_host_name()
         visitor, new = self.visitors.of(request), None
-        if visitor is None and sets_cookie and not rights.proved:
-            visitor = new = self.visitors.welcome()
-        elif visitor is None or (rights.proved and not visitor.identities):
-            visitor = self.visitors.shared(request.acl_address, rights.proved)
+        if visitor is None and sets_cookie and not rights.authenticated:
+            visitor = new = self.visitors.create()
+        elif visitor is None or (rights.authenticated and not visitor.identities):
+            visitor = self.visitors.shared(request.acl_address, rights.authenticated)
         return await self.live.sessions.client(visitor, (request.acl_address, request.port or 1)), new
 
-    def at_work(self, client: Client) -> AbstractContextManager[None]:
+    def keep_session_open(self, client: Client) -> AbstractContextManager[None]:
         """Keep a client's session open during a long operation."""
         assert self.live is not None, "there is a client"
-        return self.live.sessions.at_work(client)
+        return self.live.sessions.keep_open(client)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -190,12 +190,12 @@ class Page:
         return await trio.to_thread.run_sync(self._locked, work, is_past or self.live is None, limiter=self._readers)
 
     def _locked(self, work: Callable[[], T], reads_files: bool) -> T:
-        with self.trees.reading_files if reads_files else nullcontext():
+        with self.trees.file_lock if reads_files else nullcontext():
             if reads_files:
-                self.trees.renew()
+                self.trees.refresh()
             return work()
 
-    async def planned(self, request: Request, given: Mapping[str, Any]) -> Undo:
+    async def plan_undo(self, request: Request, given: Mapping[str, Any]) -> Undo:
         """Plan the undo that the request's parameters describe."""
         reader, moment = self.reader(request), parameters.text(given, "at")
         undo = LiveUndo(self.trees, reader.asker, parameters.checked(parameters.text(given, "path", "/")))
@@ -203,7 +203,7 @@ class Page:
         plan = plans[parameters.choice(given, "what", plans)]
         return await self.read(lambda: plan(moment), is_past=True)
 
-    async def pieces(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
+    async def iterate_in_thread(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
         """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
         end = object()
         while True:
@@ -222,7 +222,7 @@ def answering(work: Callable[[Request], Awaitable[Any]]) -> Handler:
         try:
             value = await work(request)
         except (ZkStoreError, ValueError) as error:
-            if isinstance(error, NoAuthError) and error.path is None and not request.is_owners:
+            if isinstance(error, NoAuthError) and error.path is None and not request.is_from_owner:
                 return json_text.response({"error": f"{_NOT_ALLOWED} {AS_OWNER}", "kind": error.name}, 403)
             return failed(error)
         return value if isinstance(value, Response) else json_text.response(value)

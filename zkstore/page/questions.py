@@ -72,7 +72,7 @@ class Questions:
             Route("GET", f"/api/{name}", answering(work), is_stream=name == "live") for name, work in handlers.items()
         ]
 
-    async def first_answers(self, request: Request) -> dict[str, bytes]:
+    async def preloaded_responses(self, request: Request) -> dict[str, bytes]:
         """Return the successful responses that the browser needs first for the root view, keyed by URL."""
         root = {"path": "/"}
         handlers: tuple[tuple[str, Callable[[Request], Awaitable[Any]], dict[str, str]], ...] = (
@@ -96,10 +96,10 @@ class Questions:
             "release": version.VERSION,
             "is_live": page.live is not None,
             "may_write": page.may_write(request),
-            "sees_past": page.sees_past(request),
-            "has_old_token": not request.is_owners and any(owner_link.shown(request)),
+            "sees_past": page.sees_history(request),
+            "has_old_token": not request.is_from_owner and any(owner_link.shown(request)),
             "demands_log_in": page.demands_log_in(request),
-            "may_be_owner": page.live is not None and request.is_owners,
+            "may_be_owner": page.live is not None and request.is_from_owner,
             "is_super": page.live is None or acls.has_super(identities),
             "who": [values.identity_text(each) for each in identities],
             "light": next((light for light in request.cookies("light") if light in ("light", "dark")), ""),
@@ -111,7 +111,7 @@ class Questions:
     async def _znode(self, request: Request) -> Any:
         reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
         value = await self._page.read(lambda: reading.znode(reader, path, at), is_past=bool(at))
-        if self._page.live is not None and reader.sees_people and not at:
+        if self._page.live is not None and reader.sees_sessions and not at:
             value["watched_by"] = server_facts.watched_by(self._page.live.replica, path)
         return value
 
@@ -145,7 +145,7 @@ class Questions:
             for piece in first:
                 looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
-            async for piece in self._page.pieces(found, is_past=bool(at)):
+            async for piece in self._page.iterate_in_thread(found, is_past=bool(at)):
                 # otherwise the number of lines would reveal how many znodes are hidden
                 if piece["looked_at"] > looked_at:
                     looked_at = piece["looked_at"]
@@ -161,7 +161,9 @@ class Questions:
     async def _recipes(self, request: Request) -> Any:
         reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
         answer: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
-        async for so_far in self._page.pieces(recipes.below(reader, path, at, self._addresses()), is_past=bool(at)):
+        async for so_far in self._page.iterate_in_thread(
+            recipes.below(reader, path, at, self._addresses()), is_past=bool(at)
+        ):
             answer = so_far
         return answer
 
@@ -210,7 +212,7 @@ class Questions:
         )
 
     async def _plan(self, request: Request) -> Any:
-        return undo_review.value(await self._page.planned(request, request.query), self._page.frame_bytes_max)
+        return undo_review.value(await self._page.plan_undo(request, request.query), self._page.frame_bytes_max)
 
     # --- the server -------------------------------------------------------------------------------
 
@@ -226,7 +228,7 @@ class Questions:
         return server_facts.sessions(self._page.live.view, self._page.live.replica, sees)
 
     def _require_trusted(self, request: Request) -> None:
-        if not self._page.reader(request).sees_people:
+        if not self._page.reader(request).sees_sessions:
             raise HttpError(403, f"To see sessions and servers, log in as a user that the ACL of / names. {AS_OWNER}")
 
     def _facts(self) -> str:

@@ -31,20 +31,20 @@ class PageReader(NamedTuple):
 
     trees: Trees
     asker: HistoryAsker
-    sees_people: bool = False
+    sees_sessions: bool = False
 
     def record(self, tree: TreeAt, path: bytes) -> bytes:
         """Return a znode's record. Raises NoNodeError, or NoAuthError if the user may not read it."""
-        return self.asker.record(tree, path, self.trees.today)
+        return self.asker.read_record(tree, path, self.trees.current_record)
 
     def acl(self, tree: TreeAt, path: bytes, record: bytes) -> tuple[acls.Acl, ...]:
         """Return the ACL in `record`, with digests redacted unless the user may see them."""
-        return self.asker.acl(record, record if tree.is_now else self.trees.today(path))
+        return self.asker.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
 
 
 def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
     """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
-    tree = reader.trees.quick(moment)
+    tree = reader.trees.partial_at(moment)
     record = reader.record(tree, path)
     return {
         "path": values.text(path),
@@ -59,16 +59,16 @@ def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
 
 def _rights(reader: PageReader, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
     """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
-    found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.may(bit, acl)]
+    found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.has_permission(bit, acl)]
     parent = None if path in PROTECTED else tree.get(parent_of(path))
-    if parent is not None and reader.asker.may(acls.DELETE, records_.acl_of(parent)):
+    if parent is not None and reader.asker.has_permission(acls.DELETE, records_.acl_of(parent)):
         found.append("delete")
     return found
 
 
 def data(reader: PageReader, path: bytes, moment: str) -> bytes:
     """Return a znode's complete data."""
-    return records_.data_of(reader.record(reader.trees.quick(moment), path)) or b""
+    return records_.data_of(reader.record(reader.trees.partial_at(moment), path)) or b""
 
 
 class Which(NamedTuple):
@@ -83,12 +83,12 @@ class Which(NamedTuple):
 def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict[str, Any]:
     """Return a range of children. `index` in the result is the position of `around`, or -1 if it does not exist."""
     wanted, first, most, around = which
-    tree = reader.trees.quick(moment)
+    tree = reader.trees.partial_at(moment)
     names = tree.names(path)  # before the record, so that a past tree finds both in one scan
     record = reader.record(tree, path)
     if not tree.is_now and not reader.asker.is_super:
-        today = reader.trees.today
-        names = [name for name in names if reader.asker.names_child(tree.zxid, today(join(path, name)))]
+        today = reader.trees.current_record
+        names = [name for name in names if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
     total = len(names)
     if wanted:
         matches = matcher(wanted)
@@ -99,7 +99,7 @@ def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict
         index = index if names[index : index + 1] == [around] else -1
     rows = []
     shown = names[first : first + min(most, ROWS_MAX)]
-    tree.expect([join(path, name) for name in shown])
+    tree.prefetch([join(path, name) for name in shown])
     for name in shown:
         try:
             rows.append(values.row_value(name, reader.record(tree, join(path, name))))
@@ -150,7 +150,7 @@ def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Sub
             except NoAuthError:
                 is_whole = False
                 continue
-            if reader.asker.finds(tree, each, reader.trees.today, parents):
+            if reader.asker.may_discover(tree, each, reader.trees.current_record, parents):
                 found.append((each, _redacted(reader, tree, each, record)))
             else:
                 is_whole = False
@@ -183,7 +183,11 @@ def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_val
     open_parents: dict[bytes, bool] = {}
     looked_at = count = 0
     for rows in tree.slices(below):
-        seen = [row for row in rows if sees_all or asker.finds(tree, row[0], reader.trees.today, open_parents, below)]
+        seen = [
+            row
+            for row in rows
+            if sees_all or asker.may_discover(tree, row[0], reader.trees.current_record, open_parents, below)
+        ]
         looked_at += len(seen)
         found = []
         for path, record in seen:

@@ -54,14 +54,14 @@ class _ReaderView:
             return []
         names = every = tree.names(path)
         if not tree.is_now:
-            today = reader.trees.today
-            names = [name for name in every if reader.asker.names_child(tree.zxid, today(join(path, name)))]
+            today = reader.trees.current_record
+            names = [name for name in every if reader.asker.may_list_child(tree.zxid, today(join(path, name)))]
             self.has_gaps |= len(names) < len(every)
         return [values.text(name) for name in names]
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
         found: dict[str, tuple[bytes | None, Stat] | None] = {}
-        self._tree.expect([path.encode() for path in paths])
+        self._tree.prefetch([path.encode() for path in paths])
         for path in paths:
             try:
                 record = self._reader.record(self._tree, path.encode())
@@ -76,7 +76,7 @@ class _ReaderView:
 
 def at_znode(reader: PageReader, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
     """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
-    tree = reader.trees.quick(moment)
+    tree = reader.trees.partial_at(moment)
     reader.record(tree, path)
     return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
 
@@ -96,7 +96,7 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
             if path == top or parent in tried or not shapes.may_take_part(values.text(path), record):
                 continue
             tried.add(parent)
-            if not reader.asker.finds(tree, parent, reader.trees.today, open_parents, top):
+            if not reader.asker.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
                 continue
             if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
                 if is_cut := len(uses) == _FOUND_MAX:
@@ -116,7 +116,7 @@ def _recipe_at(
     if use is None:
         return None
     shown = use.participants[:rows]
-    if reader.sees_people and not tree.is_now:
+    if reader.sees_sessions and not tree.is_now:
         addresses = _past_addresses(reader, shown)
     is_service = use.participants[0].instance is not None
     knows_states = is_service or not seen.has_gaps  # A hidden participant may have been first in the queue.
@@ -127,7 +127,7 @@ def _recipe_at(
         "summary": use.summary if knows_states else "",
         "has_gaps": seen.has_gaps,
         "total": len(use.participants),
-        "rows": [_row(each, addresses if reader.sees_people else {}, knows_state=knows_states) for each in shown],
+        "rows": [_row(each, addresses if reader.sees_sessions else {}, knows_state=knows_states) for each in shown],
     }
 
 

@@ -50,7 +50,7 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
         "data_bytes": sizes.data_bytes,
         "log_bytes": sizes.log_bytes,
         "digests": [[zxids.text(zxid), f"{digest:016x}"] for zxid, digest in list(view.digests())[-5:]],
-        "members": [] if ensemble is None else _members(ensemble, is_apaches=replica.witness is not None),
+        "members": [] if ensemble is None else _members(ensemble, is_apaches=replica.apply_hook is not None),
         "leader": None if ensemble is None else str(ensemble.leader_id),
     }
 

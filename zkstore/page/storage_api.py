@@ -41,7 +41,7 @@ class StorageApi:
         if request.query.get("children") != "true":
             data = await self._page.read(lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
-        tree = reader.trees.now()
+        tree = reader.trees.current()
         stat = records_.stat_of(reader.record(tree, path))
         names = [values.text(name) for name in await self._page.read(lambda: tree.names(path), is_past=False)]
         return {"child_node_names": names, "stat": _stat_value(stat._asdict())}

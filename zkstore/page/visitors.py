@@ -68,20 +68,20 @@ class Visitors:
         now_s = trio.current_time()
         visitor = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
         if visitor is not None and now_s - visitor.seen_s > _IDLE_TIMEOUT_S:
-            self.leave(visitor)
+            self.remove(visitor)
             visitor = None
-        if request.is_owners and (visitor is None or not visitor.identities):
+        if request.is_from_owner and (visitor is None or not visitor.identities):
             visitor = self._owner
         if visitor is not None:
             visitor.seen_s = now_s
         return visitor
 
-    def welcome(self) -> Visitor:
+    def create(self) -> Visitor:
         """Create a user. If there are too many, evict the least recently seen one."""
         visitor = Visitor(secrets.token_urlsafe(24), seen_s=trio.current_time())
         self._known[visitor.token] = visitor
         while len(self._known) > _VISITORS_MAX:
-            self.leave(min(self._known.values(), key=lambda each: each.seen_s))
+            self.remove(min(self._known.values(), key=lambda each: each.seen_s))
         return visitor
 
     def shared(self, address: str, identities: tuple[Identity, ...]) -> Visitor:
@@ -92,7 +92,7 @@ class Visitors:
         visitor.seen_s = trio.current_time()
         return visitor
 
-    def leave(self, visitor: Visitor) -> None:
+    def remove(self, visitor: Visitor) -> None:
         """Remove a user that has logged out or expired."""
         visitor.has_left = True
         self._known.pop(visitor.token, None)
@@ -103,13 +103,13 @@ class Visitors:
         """Return the headers that set the user's cookie."""
         return request.set_cookie(self.cookie, visitor.token)
 
-    def prove(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
+    def authenticate(self, request: Request, log_in: LogIn) -> Sequence[Identity]:
         """Verify a login, and return its identities. Raises AuthFailedError."""
         settings = self._settings
         if settings is None:
             raise AuthFailedError
         if log_in.scheme == "owner":
-            if not request.is_owners:
+            if not request.is_from_owner:
                 error = AuthFailedError("owner")
                 error.add_note(HOW_TO_PROVE)
                 raise error

@@ -104,7 +104,7 @@ class Sessions:
             return client
 
     @contextmanager
-    def at_work(self, client: Client) -> Iterator[None]:
+    def keep_open(self, client: Client) -> Iterator[None]:
         """Keep a client's session open during a long operation, even if its user is otherwise inactive."""
         self._busy.append(client)
         try:
@@ -112,7 +112,7 @@ class Sessions:
         finally:
             self._busy.remove(client)
 
-    def forget(self, visitor: Visitor) -> None:
+    def close(self, visitor: Visitor) -> None:
         """Close a user's session. The next write opens a new one."""
         if (client := self._clients.pop(visitor, None)) is not None:
             self._close_events[client].set()
@@ -121,7 +121,7 @@ class Sessions:
         """Wait until there is room for a session, counting those that are opening or closing. Evict one if needed."""
         while self._count >= self._count_max:
             if len(self._clients) >= self._count_max:
-                self.forget(min(self._clients, key=self._eviction_key))
+                self.close(min(self._clients, key=self._eviction_key))
             await trio.sleep(_CLOSING_S)
 
     def _eviction_key(self, visitor: Visitor) -> tuple[bool, bool, bool, float]:

@@ -32,8 +32,8 @@ from zkstore.past.tree_at import RecordOf, TreeAt
 class Sight(Enum):
     """How a past znode appears to a caller."""
 
-    SHOWN = 0
-    CLOSED = 1
+    VISIBLE = 0
+    FORBIDDEN = 1
     ABSENT = 2
 
 
@@ -49,65 +49,67 @@ class HistoryAsker(NamedTuple):
         """Whether the caller may see everything, including deleted znodes, session passwords and the raw log."""
         return acls.has_super(self.identities)
 
-    def may(self, permission: int, *acls_: tuple[Acl, ...]) -> bool:
+    def has_permission(self, permission: int, *acls_: tuple[Acl, ...]) -> bool:
         """Return whether every one of these ACLs grants the permission."""
         return self.skips_acls or all(
             acls.allows(acl, permission, self.identities, self.any_sasl_user) for acl in acls_
         )
 
-    def demand_open(self, path: bytes, today: bytes | None) -> None:
+    def check_readable(self, path: bytes, today: bytes | None) -> None:
         """Raise NoAuthError if the znode exists now and the caller may not read it."""
-        if today is not None and not self.may(acls.READ, acl_of(today)):
+        if today is not None and not self.has_permission(acls.READ, acl_of(today)):
             raise NoAuthError(path)
 
     # --- values -------------------------------------------------------------------------------------
 
-    def sight(self, zxid: int, then: bytes | None, today: bytes | None) -> Sight:
+    def visibility(self, zxid: int, then: bytes | None, today: bytes | None) -> Sight:
         """Return how a znode that the caller has named appears to it at `zxid`."""
         if self.is_super:
-            return Sight.ABSENT if then is None else Sight.SHOWN
+            return Sight.ABSENT if then is None else Sight.VISIBLE
         if today is None:
             return Sight.ABSENT
-        if not self.may(acls.READ, acl_of(today)):
+        if not self.has_permission(acls.READ, acl_of(today)):
             # This also covers a znode created after `zxid`, so that the reply reveals nothing about an earlier one.
-            return Sight.CLOSED
+            return Sight.FORBIDDEN
         if then is None or not lives_since(zxid, today):
             return Sight.ABSENT
-        return Sight.SHOWN if self.may(acls.READ, acl_of(then)) else Sight.CLOSED
+        return Sight.VISIBLE if self.has_permission(acls.READ, acl_of(then)) else Sight.FORBIDDEN
 
-    def shown(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
+    def visible_record(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
         """Return `then` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
-        sight = self.sight(zxid, then, today)
-        if sight is Sight.CLOSED:
+        sight = self.visibility(zxid, then, today)
+        if sight is Sight.FORBIDDEN:
             raise NoAuthError(path)
         if sight is Sight.ABSENT or then is None:
             raise NoNodeError(path)
         return then
 
-    def record(self, tree: TreeAt, path: bytes, today_of: RecordOf) -> bytes:
+    def read_record(self, tree: TreeAt, path: bytes, today_of: RecordOf) -> bytes:
         """Like `visible_record`, but read the record from `tree`, which may be the current tree."""
         record = tree.get(path)
         if not tree.is_now:
-            return self.shown(path, tree.zxid, record, today_of(path))
+            return self.visible_record(path, tree.zxid, record, today_of(path))
         if record is None:
             raise NoNodeError(path)
-        self.demand_open(path, record)
+        self.check_readable(path, record)
         return record
 
-    def sees_version(self, czxid: int, today: bytes | None, *acls_then: tuple[Acl, ...]) -> bool:
+    def may_see_version(self, czxid: int, today: bytes | None, *acls_then: tuple[Acl, ...]) -> bool:
         """Return whether a past version is visible, given only its czxid and its ACLs."""
         if self.is_super:
             return True
-        return today is not None and czxid_of(today) == czxid and self.may(acls.READ, acl_of(today), *acls_then)
+        return (
+            today is not None and czxid_of(today) == czxid and self.has_permission(acls.READ, acl_of(today), *acls_then)
+        )
 
-    def sees_change(self, before: bytes | None, after: bytes | None, today: bytes | None) -> bool:
+    def may_see_change(self, before: bytes | None, after: bytes | None, today: bytes | None) -> bool:
         """Return whether the caller may see the znode both before and after a change, as far as it existed."""
         sides = (record for record in (before, after) if record is not None)
-        return self.is_super or all(self.sees_version(czxid_of(side), today, acl_of(side)) for side in sides)
+        return self.is_super or all(self.may_see_version(czxid_of(side), today, acl_of(side)) for side in sides)
 
-    def resumes(self, path: bytes, top: bytes, today_of: RecordOf) -> bool:
+    def may_resume(self, path: bytes, top: bytes, today_of: RecordOf) -> bool:
         """Return whether a mirror of `top` may receive a missed value that the past ACLs allowed it to read."""
-        while (today := today_of(path)) is None or self.may(acls.READ, acl_of(today)):
+        while (today := today_of(path)) is None or self.has_permission(acls.READ, acl_of(today)):
             if path in (top, ROOT):
                 return True
             path = parent_of(path)
@@ -115,28 +117,28 @@ class HistoryAsker(NamedTuple):
 
     # --- digests ------------------------------------------------------------------------------------
 
-    def acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
+    def visible_acl(self, then: bytes, today: bytes | None) -> tuple[Acl, ...]:
         """Return the ACL of a visible znode, with its digests redacted unless the caller may see them."""
         acl = acl_of(then)
         return acl if self._has_admin(acl, today) else acls.redact(acl)
 
     def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
         """Return whether the caller may see the entire znode, including the digests in its ACL."""
-        if self.sight(zxid, then, today) is not Sight.SHOWN:
+        if self.visibility(zxid, then, today) is not Sight.VISIBLE:
             return False
         acl = acl_of(then)
         return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, today)
 
     def _has_admin(self, acl_then: tuple[Acl, ...], today: bytes | None) -> bool:
-        return self.is_super or (today is not None and self.may(acls.ADMIN, acl_then, acl_of(today)))
+        return self.is_super or (today is not None and self.has_permission(acls.ADMIN, acl_then, acl_of(today)))
 
     # --- names --------------------------------------------------------------------------------------
 
-    def names_child(self, zxid: int, today: bytes | None) -> bool:
+    def may_list_child(self, zxid: int, today: bytes | None) -> bool:
         """Return whether a child that existed at `zxid` may be listed under its visible parent."""
         return self.is_super or lives_since(zxid, today)
 
-    def finds(
+    def may_discover(
         self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
     ) -> bool:
         """Return whether the caller could find `path` by listing children from `top` downwards.
@@ -146,7 +148,7 @@ class HistoryAsker(NamedTuple):
         passed: list[bytes] = []  # These parents are readable if all the remaining ancestors are.
         is_found = True
         while is_found and path not in (top, ROOT):
-            if not tree.is_now and not self.names_child(tree.zxid, today_of(path)):
+            if not tree.is_now and not self.may_list_child(tree.zxid, today_of(path)):
                 is_found = False
                 break
             path = parent_of(path)
@@ -155,13 +157,13 @@ class HistoryAsker(NamedTuple):
                 break
             passed.append(path)
             try:
-                self.record(tree, path, today_of)
+                self.read_record(tree, path, today_of)
             except (NoNodeError, NoAuthError):
                 is_found = False
         open_parents.update(dict.fromkeys(passed, is_found))
         return is_found
 
-    def hears(
+    def may_see_event(
         self,
         zxid: int,
         path: bytes,
@@ -179,9 +181,9 @@ class HistoryAsker(NamedTuple):
         today = today_of(path)
         if not lives_since(zxid, today):
             return False
-        while today is not None and self.may(acls.READ, acl_of(today)):
+        while today is not None and self.has_permission(acls.READ, acl_of(today)):
             then = acl_then(path) if stat_of(today).aversion else None
-            if then is not None and not self.may(acls.READ, then):
+            if then is not None and not self.has_permission(acls.READ, then):
                 return False
             if path in (top, ROOT):
                 return True

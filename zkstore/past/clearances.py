@@ -64,7 +64,7 @@ class Clearances:
         self._today = today
         self._results: dict[tuple[int, HistoryAsker], _Result] = {}
 
-    def has_all(self, asker: HistoryAsker, view: TreeThen, end_zxid: int) -> bool:
+    def may_copy_all(self, asker: HistoryAsker, view: TreeThen, end_zxid: int) -> bool:
         """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
         if asker.is_super:
             return True

@@ -44,7 +44,7 @@ class Files:
 
     def close(self) -> None:
         """Close all files. The next query reopens them."""
-        self.tidy()
+        self.close_replaced()
         for source, _ in self._views.values():
             source.close()
         self._views.clear()
@@ -52,20 +52,20 @@ class Files:
             self._source.close()
             self._source = None
 
-    def tidy(self) -> None:
+    def close_replaced(self) -> None:
         """Close the sources that were replaced. Call this only when nothing is reading them."""
         for source in self._replaced:
             source.close()
         self._replaced.clear()
 
-    def newest(self, end_zxid: int) -> Source:
+    def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least `end_zxid`."""
         source, now_s = self._source, time.monotonic()
-        if source is not None and (source.facts.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
+        if source is not None and (source.info.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
             self._replaced.append(source)
             source = self._source = None
             if not self._stays_open:
-                self.tidy()
+                self.close_replaced()
         if source is None:
             source = self._source = self._open_source(end_zxid)
             self._opened_s = now_s
@@ -79,8 +79,8 @@ class Files:
         for attempt in range(_ATTEMPTS):
             time.sleep(_PAUSE_S * attempt)
             source = open_source(self._data_dir, log_directory=self._log_directory)
-            source.facts.pasts = []  # Do not reveal this machine's directory names to clients.
-            if source.facts.end.zxid >= zxid:
+            source.info.pasts = []  # Do not reveal this machine's directory names to clients.
+            if source.info.end.zxid >= zxid:
                 return source
             source.close()
         raise DamageError(f"the log cannot be read up to {zxid:#x}")
@@ -117,7 +117,7 @@ class Files:
             GUARD.set(self._guard("the tree at that point in time", "Run the command on a copy of the data directory"))
         return source.view(zxid)
 
-    def demand_sound(self, view: View) -> None:
+    def check_intact(self, view: View) -> None:
         """Raise DamageError if what was read from the view may be incomplete."""
         _check_intact(self._views[view.zxid][0])
 
@@ -127,7 +127,7 @@ class Files:
         last = next(source.segments(zxid - 1, zxid), None)
         if last is not None and last.last_zxid == zxid:
             return last.crc
-        facts = source.facts
+        facts = source.info
         images = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
         known = {image.zxid: image.crc for image in images} | {link.zxid: link.crc for link in (facts.start, facts.end)}
         return known.get(zxid, 0)
@@ -136,9 +136,9 @@ class Files:
         """Yield the segments between two zxids, without gaps. Raise StorageError if some are no longer kept."""
         if after_zxid >= end_zxid:
             return
-        source = self.newest(end_zxid)
-        if after_zxid < source.facts.start.zxid:
-            start = source.facts.start.zxid
+        source = self.source_up_to(end_zxid)
+        if after_zxid < source.info.start.zxid:
+            start = source.info.start.zxid
             raise StorageError(f"the log after {after_zxid:#x} is not kept: history begins at {start:#x}")
         previous: int | None = None
         for segment in source.segments(after_zxid, end_zxid):

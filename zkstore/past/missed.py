@@ -55,8 +55,8 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker,
             break
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
-    may_read = cache(partial(asker.may, acls.READ))
-    builder = Telling(gap.top, partial(past_acls.before, gap, today, may_read), may_read)
+    may_read = cache(partial(asker.has_permission, acls.READ))
+    builder = Telling(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
     entries = builder.entries(steps)
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
@@ -66,7 +66,7 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker,
     checked = values if gap.is_trusted else entries
     if not (gap.is_trusted or asker.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not all(asker.resumes(path, gap.top, today) for path in {entry[2] for entry in checked}):
+    if not all(asker.may_resume(path, gap.top, today) for path in {entry[2] for entry in checked}):
         raise StorageError("znodes were closed to the client since")
     return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 
@@ -102,7 +102,7 @@ class PastAcls:
         self._recorded: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
         self._count = 0
 
-    def before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
+    def acl_before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
         """Return an ACL that lets the client read a znode if and only if it could at the start of the gap.
 
         Raises StorageError.
@@ -128,7 +128,7 @@ class PastAcls:
         return acl_of(record)
 
     def _scan_log(self, gap: Gap) -> None:
-        base_zxid = base_of(self._files.newest(gap.end_zxid).facts, gap.after_zxid)
+        base_zxid = base_of(self._files.source_up_to(gap.end_zxid).info, gap.after_zxid)
         if base_zxid is None:
             raise StorageError(f"the tree as of {gap.after_zxid:#x} is not kept")
         if not self._base_zxid <= base_zxid <= self._read_to or self._count > _RECORDED_ACLS_MAX:

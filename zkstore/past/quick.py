@@ -76,10 +76,10 @@ class QuickTree:
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None."""
-        self.expect((path,))
+        self.prefetch((path,))
         return self._known[path]
 
-    def expect(self, paths: Iterable[bytes]) -> None:
+    def prefetch(self, paths: Iterable[bytes]) -> None:
         """Look up these znodes in one batch, because they will be requested next."""
         if left := self._resolve_by_index(paths):
             self._find_in_log(left, ())
@@ -129,7 +129,7 @@ class QuickTree:
         """Scan the log for the `wanted` znodes, and for the children's names of the `opened` ones."""
         followed = [path for path in wanted if path != CONFIG and not path.startswith(QUOTA_ROOT + b"/")]
         try:
-            self._tracer.follow(followed, self.zxid, opened=[path for path in opened if path in followed])
+            self._tracer.trace(followed, self.zxid, opened=[path for path in opened if path in followed])
             self._known.update((path, self._tracer.record(path, self.zxid)) for path in followed)
             self._names.update((path, self._tracer.names(path, self.zxid)) for path in opened if path in followed)
         except (StorageError, LookupError):
@@ -175,9 +175,9 @@ class GrownZnodes:
 
     def records(self, paths: Collection[bytes], zxid: int, now: TreeAt, base: TreeAt) -> dict[bytes, bytes]:
         """Return the records at `zxid` of those znodes that have only gained children since the earlier tree `base`."""
-        now.expect(paths)
+        now.prefetch(paths)
         found = {path: record for path in paths if (record := now.get(path)) is not None}
-        base.expect(found)
+        base.prefetch(found)
         left = self._children_max
         for path, today in list(found.items()):
             stat = records_.stat_of(today)
@@ -243,7 +243,7 @@ class Trail:
         self._read_to = 0
         self.kept_bytes = 0
 
-    def follow(self, paths: Collection[bytes], zxid: int, *, opened: Collection[bytes] = ()) -> None:
+    def trace(self, paths: Collection[bytes], zxid: int, *, opened: Collection[bytes] = ()) -> None:
         """Trace these znodes at least up to `zxid`, and also the children's names of the `opened` ones.
 
         Raises StorageError, or LookupError if the log does not match the tree.
@@ -271,7 +271,7 @@ class Trail:
         """Return the sorted names of an opened znode's children at `zxid`."""
         incarnation = self._incarnation_at(path, zxid)
         before = self.base().names(path) if incarnation is self._incarnations[path][0] else []
-        moved = incarnation.moved(zxid)
+        moved = incarnation.changed_children(zxid)
         if not moved:
             return before
         stayed = [name for name in before if name not in moved]
@@ -285,7 +285,7 @@ class Trail:
 
     def _begin(self, paths: Collection[bytes]) -> None:
         base = self.base()
-        base.expect(paths)
+        base.prefetch(paths)
         self._incarnations.clear()
         self._current.clear()
         self._read_to, self.kept_bytes = base.zxid, 0
@@ -325,7 +325,7 @@ class Trail:
             and (incarnation := self._current.get(b"" if path == ROOT else path)) is not None
         ):
             txn: Any = segments_.txn(fields)
-            (incarnation.note_set if kind == SET_DATA else incarnation.note_acl)(zxid, txn)
+            (incarnation.add_set_data if kind == SET_DATA else incarnation.add_set_acl)(zxid, txn)
             self.kept_bytes += _CHANGE_BYTES + len(fields[5] or b"")
         elif kind == CREATE_OVERFLOWING:
             raise LookupError("a sequence counter has overflowed")
@@ -335,7 +335,7 @@ class Trail:
     ) -> None:
         parent = self._current.get(path[: path.rfind(b"/")])
         if parent is not None:
-            parent.note_move(zxid, path, difference)
+            parent.add_child_change(zxid, path, difference)
             self.kept_bytes += _CHILD_CHANGE_BYTES if parent.names is None else _CHANGE_BYTES
         if path in self._current:
             self._start(path, zxid, None if made is None else segments_.txn(made))
@@ -363,15 +363,15 @@ class Life:
         self._child_zxids = array("q")
         self._counts = array("q", (0,))
 
-    def note_set(self, zxid: int, txn: Change) -> None:
+    def add_set_data(self, zxid: int, txn: Change) -> None:
         """Record a setData."""
         self._sets.append((zxid, txn))
 
-    def note_acl(self, zxid: int, txn: Change) -> None:
+    def add_set_acl(self, zxid: int, txn: Change) -> None:
         """Record a setACL."""
         self._acls.append((zxid, txn))
 
-    def note_move(self, zxid: int, child: bytes, difference: int) -> None:
+    def add_child_change(self, zxid: int, child: bytes, difference: int) -> None:
         """Record that a child was created (1) or deleted (-1)."""
         self._child_zxids.append(zxid)
         self._counts.append(self._counts[-1] + difference)
@@ -403,7 +403,7 @@ class Life:
             ),
         )
 
-    def moved(self, zxid: int) -> dict[bytes, bool]:
+    def changed_children(self, zxid: int) -> dict[bytes, bool]:
         """Map the name of each child created or deleted up to `zxid` to whether it existed at `zxid`."""
         count = bisect_right(self._child_zxids, zxid)
         return {

@@ -25,7 +25,7 @@ class TreeAt(Protocol):
     def is_now(self) -> bool:
         """Whether this is the current tree, to which only the current ACLs apply."""
 
-    def expect(self, paths: Iterable[bytes]) -> None:
+    def prefetch(self, paths: Iterable[bytes]) -> None:
         """Announce the znodes that will be requested next, so that the tree can fetch them in one batch."""
 
     def get(self, path: bytes) -> bytes | None:

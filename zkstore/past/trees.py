@@ -46,7 +46,7 @@ class TreeInMemory:
         """The zxid of the last txn applied."""
         return self._tree.zxid
 
-    def expect(self, paths: Iterable[bytes]) -> None:
+    def prefetch(self, paths: Iterable[bytes]) -> None:
         """Do nothing: batching does not speed up lookups in memory."""
 
     def get(self, path: bytes) -> bytes | None:
@@ -105,7 +105,7 @@ class TreeInFiles:
         self.is_now = is_now
         self._prefetched: dict[bytes, bytes | None] = {}
 
-    def expect(self, paths: Iterable[bytes]) -> None:
+    def prefetch(self, paths: Iterable[bytes]) -> None:
         """Read these znodes in storage order, and cache them."""
         self._prefetched = self._view.get_many(sorted(paths))
 
@@ -143,8 +143,8 @@ class Trees:
     def __init__(
         self, place: Path, log_directory: Path | None, today: Callable[[], Tree] | None, guard: Guard | None = None
     ) -> None:
-        """`today` returns the running server's in-memory tree, and is None if there is no server."""
-        self.reading_files = threading.Lock()
+        """`current_record` returns the running server's in-memory tree, and is None if there is no server."""
+        self.file_lock = threading.Lock()
         self.is_live = today is not None
         self.times_ms: dict[int, int] = {}
         self.place = place
@@ -162,9 +162,9 @@ class Trees:
     @property
     def end_zxid(self) -> int:
         """The zxid of the newest tree."""
-        return self._files.newest(0).facts.end.zxid if self._today is None else self._today().zxid
+        return self._files.source_up_to(0).info.end.zxid if self._today is None else self._today().zxid
 
-    def now(self) -> TreeAt:
+    def current(self) -> TreeAt:
         """Return the newest tree."""
         if self._today is not None:
             return TreeInMemory(self._today(), self._names_now)
@@ -173,21 +173,21 @@ class Trees:
     def at(self, moment: str) -> TreeAt:
         """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
         if not moment:
-            return self.now()
+            return self.current()
         return self._full_tree(self.resolve(moment))
 
-    def quick(self, moment: str) -> TreeAt:
+    def partial_at(self, moment: str) -> TreeAt:
         """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
         if not moment:
-            return self.now()
+            return self.current()
         zxid = self.resolve(moment)
         if zxid not in self._partial_trees:
-            base_zxid = base_of(self.source().facts, zxid)
+            base_zxid = base_of(self.source().info, zxid)
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             trail = self._tracer(base_zxid)
             self._partial_trees[zxid] = QuickTree(
-                zxid, self.now, lambda: self._full_tree(zxid), self._child_index, trail
+                zxid, self.current, lambda: self._full_tree(zxid), self._child_index, trail
             )
             while len(self._partial_trees) > _PARTIAL_TREES_MAX:
                 del self._partial_trees[next(iter(self._partial_trees))]
@@ -203,13 +203,13 @@ class Trees:
     def _full_tree(self, zxid: int) -> TreeAt:
         return TreeInFiles(self._files.view(zxid), self._names_then, is_now=False)
 
-    def today(self, path: bytes) -> bytes | None:
+    def current_record(self, path: bytes) -> bytes | None:
         """Return a znode's current record, which decides who may see its history."""
-        return self.now().get(path)
+        return self.current().get(path)
 
     def source(self) -> Source:
         """Return a source that reaches at least `end_zxid`."""
-        return self._files.newest(0 if self._today is None else self.end_zxid)
+        return self._files.source_up_to(0 if self._today is None else self.end_zxid)
 
     def resolve(self, moment: str) -> int:
         """Convert a point in time to a zxid, or raise StorageError.
@@ -239,18 +239,18 @@ class Trees:
     @property
     def first_zxid(self) -> int:
         """The oldest zxid from which on every tree is available."""
-        reach = self.source().facts.reach
+        reach = self.source().info.reach
         return reach[-1].first_zxid if reach else self.end_zxid
 
-    def look_anew(self) -> None:
+    def invalidate(self) -> None:
         """Make the next `refresh` drop all cached data, because `forget` has erased values."""
         self._is_stale = True
 
-    def renew(self) -> None:
+    def refresh(self) -> None:
         """Drop cached data that is out of date. Call this before reading files."""
-        self._files.tidy()
+        self._files.close_replaced()
         if not self.is_live:  # There is no server to call `invalidate` after `zkstore forget`.
-            forgotten = self.source().facts.forgotten
+            forgotten = self.source().info.forgotten
             self._is_stale, self._forgotten = forgotten != self._forgotten, forgotten
         if self._is_stale:
             self._is_stale = False

@@ -74,11 +74,11 @@ class LiveUndo(NamedTuple):
     def since(self, moment: str) -> Undo:
         """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
         trees = self.trees
-        now, then = trees.now(), trees.at(moment)
+        now, then = trees.current(), trees.at(moment)
         if not self.asker.is_super:
-            self.asker.record(now, self.top, trees.today)
+            self.asker.read_record(now, self.top, trees.current_record)
         _check_exists(self.top, now, then, then.zxid)
-        if then.zxid < trees.source().facts.start.zxid:
+        if then.zxid < trees.source().info.start.zxid:
             raise StorageError("the log does not reach back to that moment; choose a later moment")
         paths = walk.touched_paths(trees.source(), self.top, then.zxid, trees.end_zxid)
         return self._undo(then, paths, {parent_of(path) for path in paths if path != self.top} - paths)
@@ -86,12 +86,12 @@ class LiveUndo(NamedTuple):
     def of_deletion(self, moment: str) -> Undo:
         """Plan to restore `top` and all its former descendants."""
         then = self.trees.at(moment)
-        self.asker.record(then, self.top, self.trees.today)
+        self.asker.read_record(then, self.top, self.trees.current_record)
         return self._undo(then, [path for rows in then.slices(self.top) for path, _ in rows])
 
     def _undo(self, then: TreeAt, paths: Iterable[bytes], parents: Iterable[bytes] = ()) -> Undo:
         """Plan to restore `paths`. `parents` stay unchanged, but the plan may open their ACLs to write below them."""
-        now = self.trees.now()
+        now = self.trees.current()
         changes = {
             path: RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None
         }
@@ -111,8 +111,8 @@ class LiveUndo(NamedTuple):
             tree = now if old is None else then
             sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
             if (
-                not asker.sees_change(old, today, today)
-                or not asker.finds(tree, path, self.trees.today, open_parents[tree.is_now], self.top)
+                not asker.may_see_change(old, today, today)
+                or not asker.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
                 or (old is not None and sets_acl and not asker.may_copy(then.zxid, old, today))
             ):
                 raise NoAuthError(self.top)
@@ -122,12 +122,12 @@ def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
     """Return the sorted paths that a txn changed. Raise StorageError if it is unknown or cannot be undone."""
     txn = next((txn for at, txn in source.txns(zxid - 1, zxid) if at == zxid), None)
     if txn is None:
-        if source.facts.first_time_ms is None:
-            known = f"there is no log here, so nothing is known of what a txn changed{source.elsewhere}"
+        if source.info.first_time_ms is None:
+            known = f"there is no log here, so nothing is known of what a txn changed{source.archive_hint}"
             raise StorageError(known, advice=_NO_LOG_ADVICE)
-        first, last = zxids.text(source.facts.start.zxid + 1), zxids.text(source.facts.end.zxid)
+        first, last = zxids.text(source.info.start.zxid + 1), zxids.text(source.info.end.zxid)
         raise StorageError(
-            f"there is no txn {zxids.text(zxid)} here; the log holds {first} to {last}{source.elsewhere}"
+            f"there is no txn {zxids.text(zxid)} here; the log holds {first} to {last}{source.archive_hint}"
         )
     paths = sorted(set(paths_of(txn)))
     if CONFIG in paths:

@@ -73,10 +73,10 @@ def heard(
     if event_filter is None or not changes:
         return changes
     if len(changes) == 1:
-        return changes if event_filter.hears(zxid, changes[0][1]) else []
+        return changes if event_filter.is_visible(zxid, changes[0][1]) else []
     # Changes that precede a create in the same txn belong to an earlier znode with that path.
     created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, CreateTxn)}
-    paths = {path for path in {path for _, path in changes} if event_filter.hears(zxid, path)}
+    paths = {path for path in {path for _, path in changes} if event_filter.is_visible(zxid, path)}
     return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
 
 
@@ -93,15 +93,15 @@ class Hearing:
         self._before = before
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
-    def go_to(self, txn: Txn) -> None:
+    def advance(self, txn: Txn) -> None:
         """Record the ACLs that the next txn sets."""
         for part in parts_of(txn):
             if isinstance(part, CreateTxn | SetAclTxn):
                 self._acls[part.path] = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
 
-    def hears(self, zxid: int, path: bytes) -> bool:
+    def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._asker.hears(zxid, path, self._top, self._today, self._acl_then)
+        return self._asker.may_see_event(zxid, path, self._top, self._today, self._acl_then)
 
     def _acl_then(self, path: bytes) -> tuple[Acl, ...]:
         if path not in self._acls:
@@ -133,7 +133,7 @@ def events(
             if not after_zxid < zxid <= end_zxid:
                 continue
             if event_filter is not None:
-                event_filter.go_to(txn)
+                event_filter.advance(txn)
             watched = [each for each in touched(txn, top) if type(each[0]) in EVENT_TYPES]
             for part, path in heard(zxid, watched, event_filter):
                 listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
@@ -175,9 +175,9 @@ class WalkBack:
                         return
 
     @property
-    def is_all(self) -> bool:
+    def is_exhausted(self) -> bool:
         """Whether the log has no txn before `last`."""
-        return self.last <= self._source.facts.start.zxid + 1 or self.last > self._end
+        return self.last <= self._source.info.start.zxid + 1 or self.last > self._end
 
     def origins(self, session_ids: set[int]) -> OriginNotes:
         """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
@@ -199,16 +199,16 @@ class HearingBack:
         self._passed: set[bytes] = set()
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
-    def go_before(self, txn: Txn) -> None:
+    def step_back(self, txn: Txn) -> None:
         """Step back over the current txn, and discard the ACLs that it set."""
         for part in parts_of(txn):
             if isinstance(part, SetAclTxn):
                 self._acls.pop(part.path, None)
                 self._passed.add(part.path)
 
-    def hears(self, zxid: int, path: bytes) -> bool:
+    def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._asker.hears(zxid, path, ROOT, self._trees.today, partial(self._acl_then, zxid))
+        return self._asker.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._acl_then, zxid))
 
     def _acl_then(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
         if path not in self._passed and path not in self._acls_set_later:
@@ -216,7 +216,7 @@ class HearingBack:
         if path not in self._acls:
             then = None
             with suppress(StorageError):  # The log may reach further back than the oldest available tree.
-                then = self._trees.quick(zxids.text(zxid)).get(path)
+                then = self._trees.partial_at(zxids.text(zxid)).get(path)
             self._acls[path] = _DENY_ALL if then is None else acl_of(then)
         return self._acls[path]
 

@@ -24,9 +24,9 @@ static void put(PyObject *tree, PyObject *path, PyObject *before, PyObject *afte
 
 /* `Outstanding.retire` */
 static void retire(PyObject *replica, PyObject *path, PyObject *zxid) {
-    PyObject *prospects = GET(GET(replica, Replica, outstanding), Outstanding, prospects);
-    PyObject *last = find(prospects, path);
-    if (last && (last == py.NEW_ZNODE || number(field(last, 0)) == number(zxid))) PyDict_DelItem(prospects, path);
+    PyObject *changes = GET(GET(replica, Replica, outstanding), Outstanding, changes);
+    PyObject *last = find(changes, path);
+    if (last && (last == py.NEW_ZNODE || number(field(last, 0)) == number(zxid))) PyDict_DelItem(changes, path);
 }
 
 /* Return a znode's record, or NULL if it is long, because long ones may be out of date (`model.late_counts`). */

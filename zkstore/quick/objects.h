@@ -36,7 +36,7 @@
     X(Figures, operations) X(Figures, received) X(LateCounts, owed) \
     X(Leading, _has_remote) X(Leading, _open) X(Leading, origins) X(Leading, owners) X(Leading, proposed_zxid) \
     X(Learning, _forwarded) X(Learning, _ticket) X(Learning, _touched) X(Learning, _unsent) \
-    X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, prospects) X(Outstanding, sets) \
+    X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \
     X(Proposal, conversation) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
     X(Remote, identities) X(Remote, is_local) X(Remote, link) X(Remote, server_id) X(Remote, session_id) \
@@ -49,7 +49,7 @@
     X(Tree, touched) X(Tree, zxid) X(Watches, children_watched) X(Watches, watched) X(Watches, watched_below)
 
 #define METHODS(X) \
-    X(_tell_changed) X(_tell_created) X(append) X(commit) X(fileno) X(look) X(note_updates) X(popleft) X(send)
+    X(_tell_changed) X(_tell_created) X(append) X(commit) X(fileno) X(get) X(note_updates) X(popleft) X(send)
 
 #define AS_OBJECT(name) PyObject *name;
 #define AS_OFFSET(class, slot) Py_ssize_t class##_##slot;

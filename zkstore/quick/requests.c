@@ -42,7 +42,7 @@ typedef struct { Span name, value, rest; } Write;
 static int64_t plain_version(PyObject *tree, PyObject *outstanding, PyObject *path) {
     PyObject *record = find(GET(tree, Tree, records), path);
     if (!record || !stat_at(span(record)) || same(span(path), span(py.CONFIG))) return -1;
-    if (find(GET(tree, Tree, special), path) || find(GET(outstanding, Outstanding, prospects), path)) return -1;
+    if (find(GET(tree, Tree, special), path) || find(GET(outstanding, Outstanding, changes), path)) return -1;
     return read32(span(record).at + stat_at(span(record)) + VERSION);
 }
 
@@ -92,22 +92,22 @@ static PyObject *prepare_create(PyObject *replica, const Request *request, Write
     if (!is_sequential && (name_at == name.size || !same(rest, span(py.PERSISTENT_END)))) return NULL;
     OWNED PyObject *outstanding = ref(GET(replica, Replica, outstanding));
     OWNED PyObject *parent_path = name_at == 1 ? ref(py.ROOT) : bytes_of(name.at, name_at - 1);
-    OWNED PyObject *parent = ref(find(GET(outstanding, Outstanding, prospects), parent_path));
-    if (!parent) parent = ASK_METHOD(look, outstanding, parent_path);
+    OWNED PyObject *parent = ref(find(GET(outstanding, Outstanding, changes), parent_path));
+    if (!parent) parent = ASK_METHOD(get, outstanding, parent_path);
     if (parent == Py_None || field(parent, EXISTS) != Py_True) return NULL;
     if (number(field(parent, OWNER)) || field(parent, ACL) != py.OPEN_ACL) return NULL;
     int64_t created = number(field(parent, CREATED));
     if (created < 0 || created >= INT32_MAX) return NULL;
     OWNED PyObject *path = is_sequential ? numbered(name, created) : bytes_of(name.at, name.size);
-    PyObject *prospects = GET(outstanding, Outstanding, prospects);
-    if (find(prospects, path) || find(GET(GET(replica, Replica, tree), Tree, records), path)) return NULL;
+    PyObject *changes = GET(outstanding, Outstanding, changes);
+    if (find(changes, path) || find(GET(GET(replica, Replica, tree), Tree, records), path)) return NULL;
     OWNED PyObject *fuller = TUPLE(
         ref(zxid), ref(Py_True), ref(field(parent, DATA_VERSION)), ref(field(parent, ACL_VERSION)),
         integer(created + 1), integer(number(field(parent, CHILD_COUNT)) + 1), integer(0), ref(py.OPEN_ACL));
     PyObject *sets = GET(outstanding, Outstanding, sets);
     if (find(sets, parent_path)) PyDict_DelItem(sets, parent_path);
-    store(prospects, parent_path, fuller);
-    store(prospects, path, py.NEW_ZNODE);
+    store(changes, parent_path, fuller);
+    store(changes, path, py.NEW_ZNODE);
     return TUPLE(integer(TXN_CREATE), ref(request->session_id), integer(request->xid),
                  ref(GET(replica, Replica, time_ms)), ref(path), bytes_of(value.at, value.size),
                  ref(Py_None), integer(0));

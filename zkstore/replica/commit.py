@@ -67,11 +67,11 @@ class Commits:
         applied and replied to inline, which saves many function calls per txn.
         """
         tree, replica, outstanding = self._tree, self._replica, self._outstanding
-        tree.late_counts.keep()
-        if replica.passes is not None and not tree.quotas:
-            replica.passes.commit_all(replica, self, proposals, first_zxid)
+        tree.late_counts.begin()
+        if replica.extension is not None and not tree.quotas:
+            replica.extension.commit_all(replica, self, proposals, first_zxid)
             return
-        sets, prospects = outstanding.sets, outstanding.prospects
+        sets, prospects = outstanding.sets, outstanding.changes
         watches, set_data, pack = self._watches, apply.set_data, REPLY.pack
         watched, children_watched, watched_below = watches.watched, watches.children_watched, watches.watched_below
         now_ms = replica.now_ms
@@ -235,7 +235,7 @@ class Commits:
         self._outstanding.retire(path, zxid)
         self._outstanding.retire(parent, zxid)
         if owner:
-            self._outstanding.retire_birth(owner, path)
+            self._outstanding.retire_ephemeral(owner, path)
             self._replica.figures.ttl_created += ttl_ms_of(owner) is not None
         watches = self._watches
         if path in watches.watched or parent in watches.children_watched or watches.watched_below:
@@ -286,13 +286,13 @@ class Commits:
             self._replica.figures.note_event(event_type, len(watchers), len(event))
             for watcher in watchers:
                 if acl is OPEN_ACL or hears(self._replica, watcher, acl):
-                    watcher.tell(event)
+                    watcher.send_event(event)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:
         """Apply a membership change. Return the response, which equals that of getData on /zookeeper/config."""
         record = apply.reconfig(self._tree, zxid, txn)
         self._outstanding.retire(CONFIG, zxid)
-        self._replica.role.config_applied()
+        self._replica.role.on_config_applied()
         self._tell_changed(CONFIG, zxid)
         return record[: image_end(record)]
 
@@ -316,20 +316,20 @@ class Commits:
 
     def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: int) -> None:
         apply.apply(self._tree, zxid, txn)
-        self._replica.role.session_opened(txn.session_id, txn.timeout_ms, proposal)
+        self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
         conversation = proposal.conversation
-        if isinstance(conversation, Conversation) and conversation.state == ConversationState.JOINING:
+        if isinstance(conversation, Conversation) and conversation.state == ConversationState.CONNECTING:
             admit(self._replica, conversation, txn.session_id, txn.timeout_ms, txn.password)
 
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: int) -> None:
         for path in txn.paths:
             self._delete(path, zxid)
         self._tree.close_session(txn.session_id)
-        self._replica.role.session_closed(txn.session_id)
+        self._replica.role.on_session_closed(txn.session_id)
         if proposal.conversation is not None:
             self._reply(proposal, zxid, 0, b"")
             proposal.conversation.end(None)
-        attached = self._replica.attached.get(txn.session_id)
+        attached = self._replica.by_session.get(txn.session_id)
         if attached is not None:
             attached.end(None)
 

@@ -65,7 +65,7 @@ class ConnectionMemory:
         self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
         self._recount_due_ms = self._notice_due_ms = 0
 
-    def limit(self, server_bytes_max: int, room_bytes: int) -> None:
+    def set_limit(self, server_bytes_max: int, room_bytes: int) -> None:
         """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
         least = least_bytes(server_bytes_max)
         most = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
@@ -80,25 +80,25 @@ class ConnectionMemory:
         # tree.
         self._lasting_bytes_max = max(self.bytes_max // 2, self.bytes_max - least - 2 * self._margin_bytes)
 
-    def refusal(self, fixed_bytes: int) -> str | None:
+    def refusal_reason(self, fixed_bytes: int) -> str | None:
         """Return why a new connection that needs `fixed_bytes` while idle does not fit, or None if it does."""
         if self.bytes_max is None or self._fixed_bytes + fixed_bytes <= self._lasting_bytes_max:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
-    def enter(self, conversation: Conversation) -> None:
+    def add(self, conversation: Conversation) -> None:
         """Start tracking a new connection."""
         self._counted[conversation] = 0
         self._fixed_bytes += conversation.fixed_bytes
-        self.count(conversation)
+        self.update(conversation)
 
-    def forget(self, conversation: Conversation) -> None:
+    def remove(self, conversation: Conversation) -> None:
         """Stop tracking a connection whose socket is closed."""
         if conversation in self._counted:
             self.counted_bytes -= self._counted.pop(conversation)
             self._fixed_bytes -= conversation.fixed_bytes
 
-    def lend(self, size: int) -> bool:
+    def reserve_for_http(self, size: int) -> bool:
         """Reserve memory for an HTTP request until `release_for_http`. Return False if there is not enough."""
         if self.bytes_max is not None:
             if self.counted_bytes + self.lent_bytes + size > self.bytes_max and self._is_recount_due():
@@ -108,7 +108,7 @@ class ConnectionMemory:
         self.lent_bytes += size
         return True
 
-    def take_back(self, size: int) -> None:
+    def release_for_http(self, size: int) -> None:
         """Release memory that was reserved for an HTTP request."""
         self.lent_bytes -= size
 
@@ -117,7 +117,7 @@ class ConnectionMemory:
         """The hard limit on a connection's unsent output. Above it, the client is assumed not to be reading."""
         return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
 
-    def count(self, conversation: Conversation) -> None:
+    def update(self, conversation: Conversation) -> None:
         """Measure a connection that has grown. This may close any connection, including this one."""
         if self.bytes_max is None:
             conversation.unsent_bytes_max = self.unsent_bytes_max
@@ -131,7 +131,7 @@ class ConnectionMemory:
     def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
         if self.bytes_max is None or conversation not in self._counted:
-            self.count(conversation)
+            self.update(conversation)
             return conversation in self._counted
         held = self._measure(conversation)
         self._account(conversation, held, 0)
@@ -205,8 +205,8 @@ class ConnectionMemory:
             totals[host] -= sizes[largest]
             if not by_host[host]:
                 del totals[host]
-            self.forget(largest)
-            largest.cut_off(f"memory is short, and this connection holds the most: {sizes[largest]} bytes")
+            self.remove(largest)
+            largest.abort(f"memory is short, and this connection holds the most: {sizes[largest]} bytes")
         self._largest_bytes = max((sizes[left[-1]] for left in by_host.values() if left), default=0)
 
     def _log_refusal(self, conversation: Conversation, held: int, size: int) -> None:

@@ -47,13 +47,13 @@ class MemoryCounter(Protocol):
     def unsent_bytes_max(self) -> int:
         """The hard limit on a connection's unsent output."""
 
-    def count(self, conversation: Conversation) -> None:
+    def update(self, conversation: Conversation) -> None:
         """Measure a connection that has grown."""
 
     def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes."""
 
-    def forget(self, conversation: Conversation) -> None:
+    def remove(self, conversation: Conversation) -> None:
         """Stop tracking a connection."""
 
 
@@ -94,13 +94,11 @@ class Conversation:
         "end_reason",
         "established_ms",
         "fixed_bytes",
-        "held",
-        "held_bytes",
         "identities",
         "identities_bytes",
         "inbox",
         "is_local",
-        "is_vouched_for",
+        "is_preauthenticated",
         "last_latency_ms",
         "last_opcode",
         "last_response_ms",
@@ -118,6 +116,8 @@ class Conversation:
         "sent",
         "session_id",
         "state",
+        "throttled",
+        "throttled_bytes",
         "timeout_ms",
         "unsent_bytes_max",
         "waiting",
@@ -148,7 +148,7 @@ class Conversation:
         self.long_request: LongRequest | None = None
         self.wants_read_only_byte = True
         self.peer = peer
-        self.state = ConversationState.GREETING
+        self.state = ConversationState.HANDSHAKE
         self.end_reason: str | None = None
         self.out: list[bytes] = []
         self.out_bytes = 0
@@ -156,11 +156,11 @@ class Conversation:
         self.paused = False
         self.waiting: deque[Proposal | Deferred | PendingSync | Lookup] = deque()
         self.deferred_bytes = 0
-        self.held: list[bytes] = []
-        self.held_bytes = 0
+        self.throttled: list[bytes] = []
+        self.throttled_bytes = 0
         self.session_id = 0
         self.is_local = False
-        self.is_vouched_for = False
+        self.is_preauthenticated = False
         self.timeout_ms = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)
         self.identities_bytes = 0
@@ -194,16 +194,16 @@ class Conversation:
     @property
     def queued_bytes(self) -> int:
         """The estimated memory of the queued requests and unsent replies."""
-        waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.held))
-        return self.out_bytes + self.deferred_bytes + self.held_bytes + len(self.inbox) + waiting_bytes
+        waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.throttled))
+        return self.out_bytes + self.deferred_bytes + self.throttled_bytes + len(self.inbox) + waiting_bytes
 
-    def took(self, size: int = 0) -> None:
+    def account_memory(self, size: int = 0) -> None:
         """Account for what has been queued, and for `size` further bytes."""
         self.unsent_bytes_max -= size
         if self.queued_bytes > self.unsent_bytes_max:
-            self._memory.count(self)
+            self._memory.update(self)
 
-    def may_take(self, size: int, *, is_lasting: bool = True) -> bool:
+    def try_reserve(self, size: int, *, is_lasting: bool = True) -> bool:
         """Try to reserve memory for something that can be refused. A watch is lasting, but a reply is not."""
         self.unsent_bytes_max -= size
         if self.queued_bytes > self.unsent_bytes_max or self._was_refused:
@@ -212,46 +212,46 @@ class Conversation:
 
     # --- output -----------------------------------------------------------------------------------
 
-    def answer(self, xid: int, zxid: int, code: int, body: bytes) -> None:
+    def reply(self, xid: int, zxid: int, code: int, body: bytes) -> None:
         """Queue a reply: a ReplyHeader and the body, which is empty after an error."""
         if len(body) > _SHARED_BYTES:
-            self.answer_in_parts(xid, zxid, code, (body,))
+            self.reply_in_parts(xid, zxid, code, (body,))
         else:
-            self.put(REPLY.pack(REPLY_BYTES + len(body), xid, zxid, code) + body)
+            self.send_frame(REPLY.pack(REPLY_BYTES + len(body), xid, zxid, code) + body)
 
-    def answer_in_parts(self, xid: int, zxid: int, code: int, parts: tuple[bytes, ...]) -> None:
+    def reply_in_parts(self, xid: int, zxid: int, code: int, parts: tuple[bytes, ...]) -> None:
         """Queue a reply without copying long parts, so that many connections can share them."""
         size = sum(map(len, parts))
         if size <= _SHARED_BYTES:
-            self.answer(xid, zxid, code, b"".join(parts))
+            self.reply(xid, zxid, code, b"".join(parts))
             return
-        self.put(REPLY.pack(REPLY_BYTES + size, xid, zxid, code))
+        self.send_frame(REPLY.pack(REPLY_BYTES + size, xid, zxid, code))
         if self.state is not _ENDED:
             self.out += parts
             self.out_bytes += size
-            self.took()
+            self.account_memory()
 
-    def tell(self, event: bytes) -> None:
+    def send_event(self, event: bytes) -> None:
         """Queue a watch event. All watchers may share the same frame."""
-        self.put(event)
+        self.send_frame(event)
         if self.out_bytes > self.unsent_bytes_max:
-            self.demand_reading()
+            self.check_unsent_limit()
 
-    def demand_reading(self) -> None:
+    def check_unsent_limit(self) -> None:
         """Close the connection if the client is not reading its replies. Otherwise account for the output."""
         most = self._memory.unsent_bytes_max
         if self.out_bytes > most:
-            self.cut_off(f"more than {most} bytes wait for a client that does not read them")
+            self.abort(f"more than {most} bytes wait for a client that does not read them")
         else:
-            self.took()
+            self.account_memory()
 
-    def cut_off(self, reason: str) -> None:
+    def abort(self, reason: str) -> None:
         """End the connection, and discard its unsent output."""
         self.out, self.out_bytes = [], 0
         self.end(reason)
         self._ready[self] = None  # `end` does not do this if the connection had already ended.
 
-    def put(self, frame: bytes) -> None:
+    def send_frame(self, frame: bytes) -> None:
         """Queue one frame including its length prefix, or the output of a four-letter word."""
         if self.state is _ENDED:
             return  # If it was aborted, part of a frame may have been sent, and another frame would corrupt the stream.
@@ -261,7 +261,7 @@ class Conversation:
         self.out_bytes += len(frame)
         self.sent += 1
         if self.out_bytes > self.unsent_bytes_max:
-            self._memory.count(self)
+            self._memory.update(self)
 
     # --- closing ----------------------------------------------------------------------------------
 
@@ -271,18 +271,18 @@ class Conversation:
             self.state = ConversationState.ENDED
             self.end_reason = reason
             self.inbox = b""
-            self.held, self.held_bytes = [], 0
+            self.throttled, self.throttled_bytes = [], 0
             self.withheld, self.withheld_bytes = {}, 0
             self.deferred_bytes = 0
             self.drop_long_request()
             self._leave(self)
             self._ready[self] = None
 
-    def lost(self) -> None:
+    def on_socket_closed(self) -> None:
         """End the connection because its socket is gone, and discard its unsent output."""
         self.end(None)
         self.out, self.out_bytes = [], 0
-        self._memory.forget(self)
+        self._memory.remove(self)
 
     # --- statistics -------------------------------------------------------------------------------
 

@@ -58,26 +58,25 @@ class Figures:
 
     __slots__ = (
         "auth_failures",
+        "batching_ms",
         "commits",
-        "connections_asked",
+        "connection_requests",
         "connections_lost",
         "connections_rejected",
         "connections_resumed",
         "digests_compared",
         "digests_differing",
+        "ensemble_auth_failures",
+        "ensemble_auth_skips",
+        "ensemble_auth_successes",
         "event_bytes",
-        "gathering_ms",
-        "greetings",
-        "group_bytes",
-        "groups",
-        "held_ms",
+        "handshake_packets",
         "large_requests",
-        "last_group_bytes",
+        "last_segment_bytes",
         "latency_max_ms",
         "latency_min_ms",
-        "names_right",
-        "names_skipped",
-        "names_wrong",
+        "non_mtls_local",
+        "non_mtls_remote",
         "old_servers",
         "operations",
         "propagation_ms",
@@ -87,20 +86,21 @@ class Figures:
         "quotas_exceeded",
         "received",
         "requests_dropped",
-        "requests_held",
+        "requests_queued",
         "requests_throttled",
+        "segment_bytes",
+        "segment_txns",
         "sent",
         "sessions_expired",
         "sessions_revalidated",
+        "throttle_wait_ms",
         "token_deficits",
         "ttl_created",
         "ttl_reaped",
-        "uncertified_elsewhere",
-        "uncertified_here",
         "update_count",
         "update_total_ms",
         "updates_ms",
-        "watchers_told",
+        "watchers_notified",
     )
 
     def __init__(self) -> None:
@@ -111,36 +111,36 @@ class Figures:
     def reset(self) -> None:
         """Reset the counters for the four-letter word srst, except those about digests and other servers."""
         self.connections_rejected = self.connections_lost = 0
-        self.connections_asked = self.connections_resumed = 0
+        self.connection_requests = self.connections_resumed = 0
         self.sessions_expired = self.sessions_revalidated = 0
-        self.requests_held = self.requests_throttled = self.requests_dropped = 0
+        self.requests_queued = self.requests_throttled = self.requests_dropped = 0
         self.auth_failures = self.large_requests = 0
-        self.uncertified_here = self.uncertified_elsewhere = 0
-        self.held_ms = Summary()
+        self.non_mtls_local = self.non_mtls_remote = 0
+        self.throttle_wait_ms = Summary()
         self.token_deficits = Summary()
-        self.names_right = self.names_wrong = self.names_skipped = 0
+        self.ensemble_auth_successes = self.ensemble_auth_failures = self.ensemble_auth_skips = 0
         self.ttl_created = self.ttl_reaped = 0
         self.operations: dict[int, int] = dict.fromkeys(map(int, Opcode), 0)
-        self.greetings = self.received = self.sent = 0
+        self.handshake_packets = self.received = self.sent = 0
         self.proposals = self.commits = 0
         self.update_count = self.update_total_ms = 0
         self.latency_max_ms = self.latency_min_ms = 0
         self.updates_ms = Summary()
-        self.groups = Summary()
-        self.group_bytes = Summary()
-        self.last_group_bytes = -1
-        self.gathering_ms = Summary()
+        self.segment_txns = Summary()
+        self.segment_bytes = Summary()
+        self.last_segment_bytes = -1
+        self.batching_ms = Summary()
         self.proposal_ms = Summary()
         self.quorum_ms = Summary()
         self.quotas_exceeded: dict[str, int] = {}
         self.propagation_ms = Summary()
-        self.watchers_told = {event_type: Summary() for event_type in EventType}
+        self.watchers_notified = {event_type: Summary() for event_type in EventType}
         self.event_bytes = 0
 
     @property
     def requests(self) -> int:
         """The number of requests from clients that have a session."""
-        return self.received - self.greetings
+        return self.received - self.handshake_packets
 
     @property
     def reads(self) -> int:
@@ -150,7 +150,7 @@ class Figures:
     @property
     def logged(self) -> int:
         """The number of txns that this server proposed or received."""
-        return int(self.groups.sum)
+        return int(self.segment_txns.sum)
 
     def operation_counts(self) -> dict[int, int]:
         """Return the number of requests by opcode."""
@@ -168,25 +168,25 @@ class Figures:
 
     def note_connect(self, client: CountedClient, *, is_resumed: bool, deficit: int) -> None:
         """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
-        self.connections_asked += 1
+        self.connection_requests += 1
         self.connections_resumed += is_resumed
         self.token_deficits.add(deficit)
         if not any(identity.scheme == "x509" for identity in client.identities):
             is_here = client.peer[0].startswith("127.") or client.peer[0] in ("::1", "")
-            self.uncertified_here += is_here
-            self.uncertified_elsewhere += not is_here
+            self.non_mtls_local += is_here
+            self.non_mtls_remote += not is_here
 
     def note_sealed(self, count: int, size: int, gathering_ms: int) -> None:
         """Count a proposed segment of `count` txns and `size` bytes."""
         self.proposals += count
-        self.last_group_bytes = size
-        self.group_bytes.add(size)
-        self.groups.add(count)
-        self.gathering_ms.add(gathering_ms)
+        self.last_segment_bytes = size
+        self.segment_bytes.add(size)
+        self.segment_txns.add(count)
+        self.batching_ms.add(gathering_ms)
 
     def note_learned(self, count: int, age_ms: int) -> None:
         """Count a segment of `count` txns from the leader, whose last txn is `age_ms` old."""
-        self.groups.add(count)
+        self.segment_txns.add(count)
         self.proposal_ms.add(max(0, age_ms))
 
     def note_committed(self, count: int, oldest_ms: int, newest_ms: int, *, leads: bool) -> None:
@@ -203,14 +203,14 @@ class Figures:
 
     def note_event(self, event_type: EventType, watchers: int, frame_bytes: int) -> None:
         """Count a watch event that is sent to `watchers` clients."""
-        self.watchers_told[event_type].add(watchers)
+        self.watchers_notified[event_type].add(watchers)
         self.event_bytes += watchers * frame_bytes
 
     def note_ensemble_name(self, *, is_compared: bool, is_wrong: bool) -> None:
         """Count one check of the ensemble name that a client expects."""
         if not is_compared:
-            self.names_skipped += 1
+            self.ensemble_auth_skips += 1
         elif is_wrong:
-            self.names_wrong += 1
+            self.ensemble_auth_failures += 1
         else:
-            self.names_right += 1
+            self.ensemble_auth_successes += 1

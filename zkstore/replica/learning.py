@@ -84,7 +84,7 @@ class Learning:
 
     is_serving = True
     is_read_only = False
-    open_count = 0
+    unsealed_count = 0
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers, link: int) -> None:
         self._replica = replica
@@ -119,7 +119,7 @@ class Learning:
             or bool(self._send_queue)
         )
 
-    def heed_memory(self) -> None:
+    def on_memory_changed(self) -> None:
         """Report the memory state to the leader now, because fast writes can fill memory before the next heartbeat."""
         self._ensemble.relay(self._link, Pong(PONG, 0, self._replica.tree.zxid, ()))
 
@@ -220,7 +220,7 @@ class Learning:
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.needs_owner(opcode, body):
-            creation = connecting.pack_creation(*replica.local.hand_over(conversation))
+            creation = connecting.pack_creation(*replica.local_sessions.remove_for_upgrade(conversation))
             self._forward(conversation, conversation.session_id, 0, Opcode.CREATE_SESSION, creation)
 
     def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
@@ -240,7 +240,7 @@ class Learning:
 
     def touch(self, session_id: int) -> bool:
         """Mark the session as active for the next heartbeat. Return True, for the same reason as `has_session`."""
-        if not self._replica.local.touch(session_id, self._replica.now_ms):
+        if not self._replica.local_sessions.touch(session_id, self._replica.now_ms):
             self._touched[session_id] = None
         return True
 
@@ -252,36 +252,36 @@ class Learning:
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
-        conversation.state = ConversationState.JOINING
+        conversation.state = ConversationState.CONNECTING
         body = connecting.pack_creation(timeout_ms, self._replica.make_password())
         self._forward(conversation, connecting.new_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
-    def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
-        conversation.state = ConversationState.JOINING
+        conversation.state = ConversationState.CONNECTING
         self._ticket += 1
         self._revalidating[self._ticket] = conversation, request
         password, identities, port = request.password or b"", conversation.identities, conversation.peer[1]
         revalidate = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
         self._send_request(revalidate, len(password) + conversation.identities_bytes)
 
-    def identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: Conversation) -> None:
         """Start measuring identities if this client's are long, because every forwarded request carries them."""
         self._has_long_identities |= conversation.identities_bytes > _SHORT_IDENTITIES_BYTES
 
-    def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
+    def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Do nothing: the leader tracks session timeouts."""
 
-    def session_closed(self, session_id: int) -> None:
+    def on_session_closed(self, session_id: int) -> None:
         """Stop reporting the session as active."""
         self._touched.pop(session_id, None)
 
-    def config_applied(self) -> None:
+    def on_config_applied(self) -> None:
         """Do nothing: only the leader acts on a new configuration."""
 
     # --- from the leader --------------------------------------------------------------------------
 
-    def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
+    def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Match a segment's txns with the forwarded proposals. Raise InvariantError if a claim is invalid."""
         proposals = [Proposal(txn, None, 0, 0, 0) for txn in txns]
         for index, ticket, code, body in claims:
@@ -297,15 +297,15 @@ class Learning:
             proposals[index] = proposal
         return proposals
 
-    def take(self, message: LinkMessage) -> None:
+    def on_message(self, message: LinkMessage) -> None:
         """Handle a message from the leader. Raise PeerMessageError if it is unexpected."""
         if isinstance(message, Synced) and message.ticket in self._syncs:
             sync = self._syncs.pop(message.ticket)
             sync.zxid, sync.is_confirmed = message.zxid, True
-            self._replica.syncs.answer_due(self._replica.tree.zxid)
+            self._replica.syncs.complete_due(self._replica.tree.zxid)
         elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
             conversation, request = self._revalidating.pop(message.ticket)
-            if conversation.state != ConversationState.JOINING:
+            if conversation.state != ConversationState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""

@@ -46,7 +46,7 @@ class Listings:
         self._entries: dict[bytes, tuple[ListingKey, bytes]] = {}
         self.kept_bytes = 0
 
-    def of(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
+    def get(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
         """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
         children = self._tree.children.get(parent, {})
         name_at = len(parent) + 1 if parent != paths.ROOT else 1

@@ -53,23 +53,23 @@ class LocalSessions:
         """Renew the session's timeout. Return False if it is not a local session."""
         return self.tracker.touch(session_id, now_ms)
 
-    def restart(self, now_ms: int) -> None:
+    def touch_all(self, now_ms: int) -> None:
         """Give every session a full timeout, because the server has started serving again."""
         for session_id in self._passwords:
             self.touch(session_id, now_ms)
 
-    def forget(self, session_id: int) -> None:
+    def remove(self, session_id: int) -> None:
         """Remove a session that has ended or has been upgraded."""
         self.tracker.remove(session_id)
         self._passwords.pop(session_id, None)
 
-    def hand_over(self, conversation: Conversation) -> tuple[int, bytes]:
+    def remove_for_upgrade(self, conversation: Conversation) -> tuple[int, bytes]:
         """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
         session_id = conversation.session_id
         timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]
         assert timeout_ms is not None, "a local session has no timeout"
         conversation.is_local = False
-        self.forget(session_id)
+        self.remove(session_id)
         return timeout_ms, password
 
     def timeouts(self) -> dict[int, int]:

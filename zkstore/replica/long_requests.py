@@ -20,26 +20,26 @@ class Arrivals:
     """Accounts for all incomplete large requests of one server.
 
     Attributes:
-        bytes_wanted: the sum of their full lengths.
+        reserved_bytes: the sum of their full lengths.
         room_bytes: the server's free memory, or None if there is no limit. The server sets it.
     """
 
-    __slots__ = ("bytes_wanted", "room_bytes")
+    __slots__ = ("reserved_bytes", "room_bytes")
 
     def __init__(self) -> None:
-        self.bytes_wanted = 0
+        self.reserved_bytes = 0
         self.room_bytes: int | None = None
 
     def begin(self, length: int, lacking: int) -> LongRequest:
         """Start a request of `length` bytes, of which `lacking` are to come. Raise ProtocolError if it does not fit."""
-        if self.room_bytes is not None and COPIES * length + self.bytes_wanted > self.room_bytes:
+        if self.room_bytes is not None and COPIES * length + self.reserved_bytes > self.room_bytes:
             raise ProtocolError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
                 " MiB are left"
             )
-        if self.bytes_wanted and self.bytes_wanted + length > limits.LONG_REQUESTS_BYTES_MAX:
+        if self.reserved_bytes and self.reserved_bytes + length > limits.LONG_REQUESTS_BYTES_MAX:
             raise ProtocolError(
-                f"there is no memory for a request of {length} bytes while others of {self.bytes_wanted} bytes arrive"
+                f"there is no memory for a request of {length} bytes while others of {self.reserved_bytes} bytes arrive"
             )
         return LongRequest(self, length, lacking)
 
@@ -54,9 +54,9 @@ class LongRequest:
         self._length = length
         self._missing = lacking
         self._pieces: list[bytes] = []
-        arrivals.bytes_wanted += length
+        arrivals.reserved_bytes += length
 
-    def take(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
         """Add a piece. Return all pieces if the request is now complete, and an empty list otherwise."""
         self._pieces.append(data)
         self._missing -= len(data)
@@ -64,4 +64,4 @@ class LongRequest:
 
     def drop(self) -> None:
         """Release the request's reservation, because it is complete or its connection has ended."""
-        self._arrivals.bytes_wanted -= self._length
+        self._arrivals.reserved_bytes -= self._length

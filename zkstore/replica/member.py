@@ -128,7 +128,7 @@ class StateMachine:
         for segment in tail:
             self._learn(segment, ())
 
-    def begin_own(
+    def take_over(
         self, settings: PeerSettings, members: Membership, state: DurableState, history: SegmentChain
     ) -> None:
         """Become a member of the new ensemble that takes over from Apache's, keeping the current tree.
@@ -140,7 +140,7 @@ class StateMachine:
         self.peer = Peer(settings, members, state, history, replica.now_ms)
         self._names_members = True
         self._changes.clear()
-        replica.witness = None
+        replica.apply_hook = None
         replica.settings = replace(replica.settings, server_id=settings.server_id)
         replica.next_session_id = first_session_id(settings.server_id, replica.time_ms)
 
@@ -163,7 +163,7 @@ class StateMachine:
         self._last_tick_ms = replica.now_ms
         if gap_ms > max(_STALL_MS, replica.settings.tick_ms // _STALLS_PER_TICK):
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
-            replica.postpone(gap_ms)
+            replica.extend_sessions(gap_ms)
         self.peer.znode_count = len(replica.tree.records)
         self.peer.tick()
         self._run_effects()
@@ -185,68 +185,68 @@ class StateMachine:
             self._end_downgrade_ms = replica.now_ms + _TRY_AGAIN_MS
             server_writes.write(replica, Opcode.MULTI, ENDING)
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         """Handle a vote from another server."""
-        self.peer.heard(vote)
+        self.peer.on_vote(vote)
         self._run_effects()
 
-    def dialled(self, link: int, server_id: int) -> None:
+    def on_dialled(self, link: int, server_id: int) -> None:
         """Handle the success of a Dial effect."""
-        self.peer.dialled(link, server_id)
+        self.peer.on_dialled(link, server_id)
         self._run_effects()
 
-    def accepted(self, link: int) -> None:
+    def on_accepted(self, link: int) -> None:
         """Handle a link that another server has opened."""
-        self.peer.accepted(link)
+        self.peer.on_accepted(link)
         self._run_effects()
 
-    def received(self, link: int, message: LinkMessage) -> None:
+    def on_message(self, link: int, message: LinkMessage) -> None:
         """Handle a message received on a link."""
-        self.peer.received(link, message)
+        self.peer.on_message(link, message)
         self._run_effects()
 
-    def brought(self, link: int, slices: RowSlices) -> None:
+    def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Supply all rows of a snapshot that has started on a link, when this server already has them in memory."""
-        self.peer.brought(link, slices)
+        self.peer.on_snapshot_rows(link, slices)
         self._run_effects()
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         """Handle a broken link or a failed Dial."""
-        self.peer.broke(link)
+        self.peer.on_link_broken(link)
         self._run_effects()
 
-    def done(self, effect: DiskEffect) -> None:
+    def on_disk_done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. For an Install, call `on_installed` instead."""
-        self.peer.done(effect)
+        self.peer.on_disk_done(effect)
         self._run_effects()
 
-    def installed(self, effect: Install, tree: Tree, crc: int) -> None:
+    def on_installed(self, effect: Install, tree: Tree, crc: int) -> None:
         """Handle a completed Install. `tree` is the new tree, and `crc` is that of the last segment in it."""
         self._installed = tree, crc
-        self.peer.done(effect)
+        self.peer.on_disk_done(effect)
         self._run_effects()
 
-    def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
+    def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Handle the failure of a disk effect. All disk effects requested after it are abandoned too."""
-        self.peer.failed(effect, is_full, text)
+        self.peer.on_disk_failed(effect, is_full, text)
         self._run_effects()
         self.effects.append(self._recorded_version)  # The version record may have been among them, so request it again.
 
-    def heed_memory(self) -> None:
+    def on_memory_changed(self) -> None:
         """React to a change of `Replica.is_memory_tight`."""
         role = self.replica.role
         if isinstance(role, Leading) or (isinstance(role, Learning) and self.peer.role == FOLLOWING):
-            role.heed_memory()
+            role.on_memory_changed()
             self._run_effects()
 
-    def disk_ok(self) -> None:
+    def on_disk_ok(self) -> None:
         """Tell the peer that the disk accepts writes again."""
-        self.peer.disk_ok()
+        self.peer.on_disk_ok()
         self._run_effects()
 
-    def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
+    def on_snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Handle the completion of a SendSnapshot effect."""
-        self.peer.snapshot_sent(link, zxid, crc)
+        self.peer.on_snapshot_sent(link, zxid, crc)
         self._run_effects()
 
     def hand_over(self, *, retires: bool = False) -> None:
@@ -256,31 +256,31 @@ class StateMachine:
 
     # --- clients' requests ------------------------------------------------------------------------
 
-    def pass_on(self) -> None:
+    def dispatch(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
         self._run_effects()
         if type(self.replica.role) is ReadOnly:
-            self.replica.role.answer()
+            self.replica.role.send_refusals()
 
     def flush(self) -> None:
         """Like `dispatch`, but a leader also proposes its queued writes."""
-        self.pass_on()
+        self.dispatch()
         while self.propose_next():
             pass
 
     def propose_next(self) -> bool:
         """Propose one segment. Return False if there is none, this is not the leader, or too much is in flight."""
         leading = self._leading
-        if leading is None or not leading.open_count:
+        if leading is None or not leading.unsealed_count:
             return False
         if not self.peer.can_propose:
-            if self.peer.only_reads:
-                leading.lose_proposals()
+            if self.peer.is_read_only:
+                leading.abort_proposals()
             return False
         segment = leading.next_segment()
         if segment is None:
             return False
-        brings = leading.brings
+        brings = leading.new_members
         if brings is not None:
             self._changes.append((segment.last_zxid, brings))
             self._prepare_for_members(brings)
@@ -294,20 +294,20 @@ class StateMachine:
         """Send a message on a link. Do nothing if the link is gone."""
         self.peer.relay(link, message)
 
-    def confirm(self) -> int:
+    def confirm_leadership(self) -> int:
         """Ask a quorum to confirm this leader, and return the check's ticket. Return 0 if standalone."""
-        return 0 if self.peer.settings.is_alone else self.peer.confirm()
+        return 0 if self.peer.settings.is_standalone else self.peer.confirm()
 
-    def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
+    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
         """Return whether a quorum of `members` is in sync with this leader, not counting those in `without`."""
-        return members.has_quorum(self.in_step() - without | {self.replica.settings.server_id})
+        return members.has_quorum(self.synced_learners() - without | {self.replica.settings.server_id})
 
-    def in_step(self) -> set[int]:
+    def synced_learners(self) -> set[int]:
         """Return the ids of the learners that are in sync and enrolled, so that their acks count if they are voters."""
         learners = self.peer.learners()
         return {learner.server_id for learner in learners if learner.is_up_to_date and learner.is_enrolled}
 
-    def away(self) -> set[int]:
+    def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
         here = {learner.server_id for learner in self.peer.learners() if learner.is_up_to_date}
         return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.abilities.keys())
@@ -318,12 +318,12 @@ class StateMachine:
         own = own._replace(holds=own.holds or goes_back)
         if now <= before if own.holds else now >= own.versions.most:
             return now
-        if self.away():
+        if self.absent_members():
             return now
         others = [self.peer.abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
         return attainable(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
 
-    def go_over_alone(self, version: int) -> bool:
+    def set_standalone_version(self, version: int) -> bool:
         """Switch a standalone server to a format version. The data directory records it before it is used."""
         if version != self.members.ensemble_version:
             self.members = replace(self.members, ensemble_version=version)
@@ -331,18 +331,20 @@ class StateMachine:
             self.replica.notice(f"this server goes over to version {version} of what servers write")
         return True
 
-    def wanted_members(self) -> Membership | None:
+    def configured_members(self) -> Membership | None:
         """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
-        wanted = self.peer.wanted
+        wanted = self.peer.local_members
         if wanted is None or wanted.has_same_members(self.members):
             return None
-        agreeing = {learner.server_id for learner in self.peer.learners() if learner.wish == wanted.members_crc}
-        agreeing = agreeing & self.in_step() | {self.replica.settings.server_id}
+        agreeing = {
+            learner.server_id for learner in self.peer.learners() if learner.local_members_crc == wanted.members_crc
+        }
+        agreeing = agreeing & self.synced_learners() | {self.replica.settings.server_id}
         return wanted if self.members.has_quorum(agreeing) else None
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
-        wanted = self.peer.wanted
+        wanted = self.peer.local_members
         return wanted is not None and self.members.version > 0 and is_elsewhere(wanted, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
@@ -367,7 +369,7 @@ class StateMachine:
                 except InvariantError as error:
                     self._stop(Stop(error.invariant, error.zxid, error.text))
                     return
-            self.replica.settle()
+            self.replica.resume_clients()
 
     def _learned(self, effect: Learned) -> None:
         self._learn(effect.segment, effect.claims)
@@ -409,7 +411,7 @@ class StateMachine:
             if ability is not None and ability.versions.most < version:
                 why = f"it speaks {ability.versions}, and the ensemble goes over to version {version}"
                 self.effects.append(HangUp(learner.link, f"server {learner.server_id}: {why}"))
-                self.peer.broke(learner.link)
+                self.peer.on_link_broken(learner.link)
 
     def _committed(self, effect: Committed) -> None:
         self.replica.commit_to(effect.zxid)
@@ -422,7 +424,7 @@ class StateMachine:
 
     def _dropped(self, effect: Dropped) -> None:
         if self._leading is not None and self.peer.role == LEADING:
-            self._leading.lose_proposals()  # It is still the leader, so no other server has seen these proposals.
+            self._leading.abort_proposals()  # It is still the leader, so no other server has seen these proposals.
         else:
             self.replica.drop_after(effect.zxid)
         while self._changes and self._changes[-1][0] > effect.zxid:
@@ -448,7 +450,7 @@ class StateMachine:
         """
         if self.peer.role != LEADING:
             return
-        has_members = self._names_members and not self.peer.settings.is_alone
+        has_members = self._names_members and not self.peer.settings.is_standalone
         self.members = self.peer.config  # Until a membership is committed, the peer may know a more complete one.
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
@@ -457,43 +459,44 @@ class StateMachine:
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.role == FOLLOWING:
-            learning.heed_memory()
+            learning.on_memory_changed()
 
     def _look(self, effect: Look) -> None:
         self._leading = None
-        self.replica.look(effect.reason, expects_leader=self.peer.takes_part)
+        self.replica.go_idle(effect.reason, expects_leader=self.peer.takes_part)
         self.effects.append(effect)
 
     def _relay(self, effect: Relay) -> None:
         role = self.replica.role
         try:
             if self._leading is not None:
-                self._leading.take(effect.link, effect.server_id, effect.message)
+                self._leading.on_message(effect.link, effect.server_id, effect.message)
             elif isinstance(role, Learning):
-                role.take(effect.message)
+                role.on_message(effect.message)
         except PeerMessageError as error:
             self.effects.append(HangUp(effect.link, f"server {effect.server_id}: {error}"))
-            self.peer.broke(effect.link)
+            self.peer.on_link_broken(effect.link)
 
     def _send(self, effect: Send) -> None:
         """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state."""
         message, role = effect.message, self.replica.role
         if type(message) is Pong and isinstance(role, Learning):
             effect = Send(
-                effect.link, message._replace(touched=role.take_touched(), is_tight=self.replica.is_memory_tight)
+                effect.link,
+                message._replace(touched=role.take_touched(), is_at_memory_limit=self.replica.is_memory_tight),
             )
         self.effects.append(effect)
 
     def _fill(self, effect: Fill) -> None:
         if self._leading is not None:
-            self._leading.fill()
+            self._leading.propose_noop()
 
     def _confirmed(self, effect: Confirmed) -> None:
         if self._leading is not None:
-            self._leading.confirmed(effect.ticket)
+            self._leading.on_confirmed(effect.ticket)
 
     def _stop(self, effect: Stop) -> None:
         self.is_stopped = True
         self._leading = None
         self.effects.append(effect)
-        self.replica.look(f"this server stops: {effect.text}")
+        self.replica.go_idle(f"this server stops: {effect.text}")

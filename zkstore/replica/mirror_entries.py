@@ -122,7 +122,7 @@ class Telling:
         for zxid, part in steps:
             kind, path = part[0], part[4]
             if kind == kinds.SET_DATA:
-                if self.shows(path):
+                if self.is_visible(path):
                     entries.append((mirror.SET, zxid, path, part[5], part[3], part[6]))
             elif kind == kinds.SET_ACL:
                 entries += self._set_acl(zxid, part)
@@ -130,8 +130,8 @@ class Telling:
                 if kind != kinds.DELETE:
                     self._is_readable[path] = self._may_read(acl_set_by(part))
                     self._is_visible.pop(path, None)
-                if not self.shows(path):
-                    if path != self._top and self.shows(parent_of(path)):
+                if not self.is_visible(path):
+                    if path != self._top and self.is_visible(parent_of(path)):
                         entries.append((mirror.COUNTED, zxid, parent_of(path), -1 if kind == kinds.DELETE else 1))
                 elif kind == kinds.DELETE:
                     entries.append((mirror.DELETED, zxid, path))
@@ -140,7 +140,7 @@ class Telling:
                     entries.append((mirror.CREATED, zxid, path, part[5], part[3], owner))
         return entries
 
-    def shows(self, path: bytes) -> bool:
+    def is_visible(self, path: bytes) -> bool:
         """Return whether the client may read a znode and all its ancestors up to the mirror's root."""
         known = self._is_visible
         if path not in known:
@@ -156,10 +156,10 @@ class Telling:
 
     def _set_acl(self, zxid: int, part: Sequence[Any]) -> list[Entry]:
         path = part[4]
-        was_visible = self.shows(path)
+        was_visible = self.is_visible(path)
         self._is_readable[path] = self._may_read(acl_set_by(part))
         self._is_visible.clear()
-        if self.shows(path) == was_visible:
+        if self.is_visible(path) == was_visible:
             return [(mirror.ACL_SET, zxid, path, part[6])] if was_visible else []
         if not was_visible:
             self.opened.append(path)
@@ -208,7 +208,7 @@ class Rows:
             elif kind == kinds.DELETE:
                 self._transient.add(path)
 
-    def take(self) -> Entry | None:
+    def next_entry(self) -> Entry | None:
         """Return the next ROWS entry, or None after the last."""
         paths: list[bytes] = []
         images: list[bytes] = []

@@ -97,12 +97,12 @@ class Feed:
         self.rows: list[Rows] = []
         self.gap: Gap | None = None
         self.zxid = -1
-        self.queued_bytes = self.untaken_bytes = 0
-        self.is_overrun = self.is_recalling = False
+        self.queued_bytes = self.unacked_bytes = 0
+        self.is_overrun = self.is_reading_gap = False
         self.is_open = True
-        self.identify(replica)
+        self.update_identities(replica)
 
-    def identify(self, replica: Mirrored) -> None:
+    def update_identities(self, replica: Mirrored) -> None:
         """Adopt the connection's current identities."""
         self.identities = self.conversation.identities
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
@@ -121,8 +121,10 @@ class Feed:
         if key is not None:
             ticket = mirror_entries.sealed(key, self.viewpoint, zxid, ticket)
         size = REPLY_BYTES + HEAD.size + len(body)
-        self.untaken_bytes += len(body) + HEAD.size
-        self.conversation.tell(REPLY.pack(size, XID_MIRROR, zxid, 0) + HEAD.pack(self.number, status, ticket) + body)
+        self.unacked_bytes += len(body) + HEAD.size
+        self.conversation.send_event(
+            REPLY.pack(size, XID_MIRROR, zxid, 0) + HEAD.pack(self.number, status, ticket) + body
+        )
 
 
 class _EncodedEntries(NamedTuple):
@@ -144,8 +146,8 @@ class Mirrors:
     """
 
     def __init__(self, replica: Mirrored) -> None:
-        self.feeds: dict[bytes, dict[Feed, None]] = {}
-        self.recall: Callable[[Feed], None] | None = None
+        self.streams: dict[bytes, dict[Feed, None]] = {}
+        self.read_gap: Callable[[Feed], None] | None = None
         self.key: bytes | None = None
         self._replica = replica
         self._by_connection: dict[Conversation, dict[int, Feed]] = {}
@@ -153,14 +155,14 @@ class Mirrors:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def ask(self, conversation: Conversation, request: MirrorRequest) -> bool:
+    def handle_request(self, conversation: Conversation, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
         stream = self._by_connection.get(conversation, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
         if stream is not None:
             if request.verb == Verb.MORE:
-                stream.untaken_bytes = max(0, stream.untaken_bytes - max(0, request.taken_bytes))
+                stream.unacked_bytes = max(0, stream.unacked_bytes - max(0, request.taken_bytes))
                 self._pump(stream)
             elif request.verb == Verb.MARK:
                 self._mark(stream)
@@ -169,7 +171,7 @@ class Mirrors:
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
             children = self._replica.tree.children.get(top, ())
-            if not conversation.may_take(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
+            if not conversation.try_reserve(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
                 return False
             self._open(conversation, request)
         return True
@@ -187,8 +189,8 @@ class Mirrors:
             stream.send(Status.CLOSED, Piece(_NOTHING))
         else:
             self._by_connection.setdefault(conversation, {})[stream.number] = stream
-            self.feeds.setdefault(stream.top, {})[stream] = None
-            if ticket and request.zxid < tree.zxid and self.recall is not None:
+            self.streams.setdefault(stream.top, {})[stream] = None
+            if ticket and request.zxid < tree.zxid and self.read_gap is not None:
                 is_trusted = self.key is None or compare_digest(
                     ticket, mirror_entries.sealed(self.key, stream.viewpoint, request.zxid, half)
                 )
@@ -203,9 +205,9 @@ class Mirrors:
         stream.is_open = False
         stream.queue.clear()
         stream.rows.clear()
-        del self.feeds[stream.top][stream], self._by_connection[stream.conversation][stream.number]
-        if not self.feeds[stream.top]:
-            del self.feeds[stream.top]
+        del self.streams[stream.top][stream], self._by_connection[stream.conversation][stream.number]
+        if not self.streams[stream.top]:
+            del self.streams[stream.top]
         if not self._by_connection[stream.conversation]:
             del self._by_connection[stream.conversation]
 
@@ -219,7 +221,7 @@ class Mirrors:
         feeds = self._by_connection.get(conversation)
         return sum([stream.weight_bytes for stream in feeds.values()]) if feeds else 0
 
-    def identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: Conversation) -> None:
         """Resend a connection's mirrors after a login, because it may now read more."""
         for stream in list(self._by_connection.get(conversation, {}).values()):
             if stream.identities == conversation.identities:
@@ -227,7 +229,7 @@ class Mirrors:
             if stream.queue or stream.gap is not None:
                 self._overrun(stream)  # The queued data was filtered for the old identities, and needs their tickets.
             else:
-                stream.identify(self._replica)
+                stream.update_identities(self._replica)
                 self._replace(stream, has_gap=False)
                 self._mark(stream)
 
@@ -236,7 +238,7 @@ class Mirrors:
         replica = self._replica
         if replica.now_ms >= self._mark_due_ms:
             self._mark_due_ms = replica.now_ms + _MARK_EVERY_MS
-            for stream in [stream for feeds in self.feeds.values() for stream in feeds]:
+            for stream in [stream for feeds in self.streams.values() for stream in feeds]:
                 if stream.zxid < replica.tree.zxid and not stream.queue:
                     self._mark(stream)
             for feeds in list(self._by_connection.values()):
@@ -252,9 +254,9 @@ class Mirrors:
                 stream.send(Status.OVERRUN, Piece(_NOTHING))
                 self._close(stream)
 
-    def recalled(self, stream: Feed, piece: Piece | None) -> None:
+    def on_gap_read(self, stream: Feed, piece: Piece | None) -> None:
         """Send the next piece of a stream's gap. If the log could not supply one (None), resend the subtree."""
-        stream.is_recalling = False
+        stream.is_reading_gap = False
         gap = stream.gap
         if not stream.is_open or gap is None:
             return
@@ -262,7 +264,7 @@ class Mirrors:
             stream.gap, stream.is_overrun, stream.queued_bytes = None, False, 0
             stream.queue.clear()
             stream.rows.clear()
-            stream.identify(self._replica)
+            stream.update_identities(self._replica)
             self._replace(stream, has_gap=True)
             self._mark(stream)
             return
@@ -274,13 +276,13 @@ class Mirrors:
 
     # --- commits ----------------------------------------------------------------------------------
 
-    def announce(self, segment: Segment, proposals: Sequence[Proposal]) -> bool:
+    def publish_segment(self, segment: Segment, proposals: Sequence[Proposal]) -> bool:
         """Publish a segment that is about to be applied.
 
         Return True, and publish nothing, if it must be published txn by txn. The caller then calls `before_txn` and
         `after_txn` for each txn, and `finish_segment` at the end.
         """
-        tops = self.feeds
+        tops = self.streams
         if len(tops) <= _FEW_TOPS and not any(top in segment.data or is_at_or_below(CONFIG, top) for top in tops):
             return False
         found = mirror_entries.steps_by_top(segment.first_zxid, [proposal.txn for proposal in proposals], tops)
@@ -290,31 +292,31 @@ class Mirrors:
             self._publish_steps(top, steps, segment.last_zxid, segment.crc)
         return False
 
-    def before(self, zxid: int, txn: Sequence[Any]) -> list[tuple[Feed, bytes]]:
+    def before_txn(self, zxid: int, txn: Sequence[Any]) -> list[tuple[Feed, bytes]]:
         """Publish one txn that is about to be applied. Pass the result to `after_txn`."""
-        found = mirror_entries.steps_by_top(zxid, (txn,), self.feeds)
+        found = mirror_entries.steps_by_top(zxid, (txn,), self.streams)
         return [each for top, steps in found.items() for each in self._publish_steps(top, steps, 0, None)]
 
-    def after(self, opened: Iterable[tuple[Feed, bytes]]) -> None:
+    def after_txn(self, opened: Iterable[tuple[Feed, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""
         for stream, path in opened:
             self._queue(stream, Rows(self._replica.tree, path, stream.may_read))
 
-    def finish(self) -> None:
+    def finish_segment(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
-        for stream in [stream for feeds in self.feeds.values() for stream in feeds]:
+        for stream in [stream for feeds in self.streams.values() for stream in feeds]:
             if stream.zxid < 0:
                 self._mark(stream)
 
     def _publish_steps(self, top: bytes, steps: list[Step], zxid: int, crc: int | None) -> list[tuple[Feed, bytes]]:
         variants: list[_EncodedEntries] = []
         opened = []
-        for stream in list(self.feeds.get(top, ())):
+        for stream in list(self.streams.get(top, ())):
             if stream.rows:
                 before = stream.weight_bytes
                 for rows in stream.rows:
                     rows.save(steps)
-                stream.conversation.took(max(0, stream.weight_bytes - before))
+                stream.conversation.account_memory(max(0, stream.weight_bytes - before))
             if stream.is_overrun or not stream.is_open:
                 continue
             for encoded in variants:
@@ -361,7 +363,7 @@ class Mirrors:
         if isinstance(item, Rows):
             stream.rows.append(item)
         stream.zxid = -1 if isinstance(item, Rows) or item.crc is None else item.zxid
-        stream.conversation.took(item.weight_bytes if isinstance(item, Rows) else _queued_size(item))
+        stream.conversation.account_memory(item.weight_bytes if isinstance(item, Rows) else _queued_size(item))
 
     def _overrun(self, stream: Feed) -> None:
         stream.is_overrun = True
@@ -370,11 +372,11 @@ class Mirrors:
     def _pump(self, stream: Feed) -> None:
         """Send as much as the client's flow-control window allows."""
         queue = stream.queue
-        while stream.is_open and stream.untaken_bytes < mirror.WINDOW_BYTES:
+        while stream.is_open and stream.unacked_bytes < mirror.WINDOW_BYTES:
             if stream.gap is not None:
-                if not stream.is_recalling and self.recall is not None:
-                    stream.is_recalling = True
-                    self.recall(stream)
+                if not stream.is_reading_gap and self.read_gap is not None:
+                    stream.is_reading_gap = True
+                    self.read_gap(stream)
                 return
             if not queue:
                 if stream.is_overrun:
@@ -384,9 +386,9 @@ class Mirrors:
             item = queue[0]
             if isinstance(item, Rows):
                 before = item.weight_bytes
-                if (entry := item.take()) is not None:
+                if (entry := item.next_entry()) is not None:
                     stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
-                    stream.conversation.took(max(0, item.weight_bytes - before))
+                    stream.conversation.account_memory(max(0, item.weight_bytes - before))
                     continue
             stream.queued_bytes -= _queued_size(queue.popleft())
             if isinstance(item, Rows):

@@ -64,32 +64,32 @@ class Outstanding:
     """The change records of one tree, by path.
 
     Attributes:
-        prospects: the change records of znodes that are created, deleted, or changed in more than their data.
+        changes: the change records of znodes that are created, deleted, or changed in more than their data.
         sets: the last txn of each znode without extras that is changed only by setData.
 
     A path is in at most one of the two dicts. The fast paths use them directly, but never inside a multi.
     """
 
-    __slots__ = ("_new_ephemerals", "_tree", "_undo", "prospects", "sets")
+    __slots__ = ("_new_ephemerals", "_tree", "_undo", "changes", "sets")
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
-        self.prospects: dict[bytes, ProspectFields] = {}
+        self.changes: dict[bytes, ProspectFields] = {}
         self.sets: dict[bytes, SetDataFields] = {}
         self._new_ephemerals: dict[int, dict[bytes, int]] = {}
         self._undo: dict[bytes, _Before] | None = None
 
     def __len__(self) -> int:
-        return len(self.prospects) + len(self.sets)
+        return len(self.changes) + len(self.sets)
 
     @property
     def overflows(self) -> bool:
         """Whether a sequence counter will become negative."""
-        return any(change[4] < 0 for change in self.prospects.values())
+        return any(change[4] < 0 for change in self.changes.values())
 
-    def look(self, path: bytes) -> Prospect | None:
+    def get(self, path: bytes) -> Prospect | None:
         """Return a znode's state after all outstanding txns, or None if it will not exist."""
-        change = self.prospects.get(path)
+        change = self.changes.get(path)
         if change is not None:
             return make_prospect(change) if change[1] else None
         record = self._tree.records.get(path)
@@ -111,18 +111,18 @@ class Outstanding:
             version = self.sets[path][6]
         return make_prospect((0, True, version, aversion, created, num_children, owner, acl))
 
-    def expect(self, path: bytes, change: Prospect) -> None:
+    def put(self, path: bytes, change: Prospect) -> None:
         """Store the change record of a txn that has just been proposed."""
         set_before = self.sets.pop(path, None)
         if self._undo is not None and path not in self._undo:
-            self._undo[path] = self.prospects.get(path), set_before
-        self.prospects[path] = change
+            self._undo[path] = self.changes.get(path), set_before
+        self.changes[path] = change
 
     def retire(self, path: bytes, zxid: int) -> None:
         """Drop a znode's change record now that txn `zxid` is applied, unless a later txn has replaced it."""
-        change = self.prospects.get(path)
+        change = self.changes.get(path)
         if change is NEW_ZNODE or (change is not None and change[0] == zxid):
-            del self.prospects[path]
+            del self.changes[path]
 
     def retire_set(self, txn: SetDataFields, zxid: int) -> None:
         """Like `retire`, for a setData."""
@@ -133,18 +133,18 @@ class Outstanding:
 
     def clear(self) -> None:
         """Drop all change records, because their txns were applied or lost."""
-        self.prospects.clear()
+        self.changes.clear()
         self.sets.clear()
         self._new_ephemerals.clear()
 
     # --- outstanding ephemerals -------------------------------------------------------------------
 
-    def note_birth(self, session_id: int, path: bytes) -> None:
+    def add_ephemeral(self, session_id: int, path: bytes) -> None:
         """Record that the creation of an ephemeral znode was proposed."""
         counts = self._new_ephemerals.setdefault(session_id, {})
         counts[path] = counts.get(path, 0) + 1
 
-    def retire_birth(self, session_id: int, path: bytes) -> None:
+    def retire_ephemeral(self, session_id: int, path: bytes) -> None:
         """Record that a proposed ephemeral znode was created or rolled back."""
         counts = self._new_ephemerals.get(session_id)
         if counts is not None and path in counts:
@@ -156,11 +156,11 @@ class Outstanding:
 
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
-        held, prospects = self._tree.ephemerals.get(session_id, {}), self.prospects
+        held, prospects = self._tree.ephemerals.get(session_id, {}), self.changes
         owned = []
         for path in held | dict.fromkeys(self._new_ephemerals.get(session_id, ())):
             change = prospects.get(path)
-            # Avoid `look`: most have no change record, and a session can own tens of thousands.
+            # Avoid `get`: most have no change record, and a session can own tens of thousands.
             will_own = path in held if change is None else change[1] and change[6] == session_id
             if will_own:
                 owned.append(path)
@@ -172,18 +172,18 @@ class Outstanding:
         """Start recording changes, so that they can be rolled back."""
         self._undo = {}
 
-    def keep(self) -> None:
+    def commit(self) -> None:
         """Keep the changes made since `begin`."""
         self._undo = None
 
-    def take_back(self) -> None:
+    def rollback(self) -> None:
         """Undo the changes made since `begin`."""
         assert self._undo is not None, "rollback without begin"
         for path, (change, set_before) in self._undo.items():
             if change is None:
-                del self.prospects[path]
+                del self.changes[path]
             else:
-                self.prospects[path] = change
+                self.changes[path] = change
             if set_before is not None:
                 self.sets[path] = set_before
         self._undo = None

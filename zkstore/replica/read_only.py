@@ -40,11 +40,11 @@ class ReadOnly(Idle):
 
     def has_session(self, session_id: int) -> bool:
         """Return whether this is a live local session."""
-        return session_id in self._replica.local
+        return session_id in self._replica.local_sessions
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
-        return self._replica.local.touch(session_id, self._replica.now_ms)
+        return self._replica.local_sessions.touch(session_id, self._replica.now_ms)
 
     def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
         """Queue the refusal of a write."""
@@ -69,7 +69,7 @@ class ReadOnly(Idle):
         """Return None, so that `clients.reads.sync` refuses the request."""
         return None
 
-    def answer(self) -> None:
+    def send_refusals(self) -> None:
         """Reply to the writes that were refused since the last call."""
         while self._refused:
             batch, self._refused = self._refused, []
@@ -82,6 +82,6 @@ class ReadOnly(Idle):
         """Refuse to create a global session. Local sessions are created by `clients.sessions.connect`."""
         conversation.end("this server is in read-only mode, and opens sessions with localSessionsEnabled=true only")
 
-    def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Close the connection. The global session may still be alive, so the client must try another server."""
         conversation.end("this server is in read-only mode, and cannot resume a global session")

@@ -75,8 +75,8 @@ class Replica(ReplicaState):
         super().__init__(tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, make_password=make_password)
         self._throttle = None if settings.requests is None else RequestThrottle(self, settings.requests)
         self._serve = requests.serve if self._throttle is None else self._throttle.serve
-        needs_each_request = self._throttle is not None or settings.refuses_early
-        self._serve_all = None if self.passes is None or needs_each_request else self.passes.serve_all
+        needs_each_request = self._throttle is not None or settings.eager_acl_check
+        self._serve_all = None if self.extension is None or needs_each_request else self.extension.serve_all
         self._idle_since_ms = now_ms
         self._replies_early = False
 
@@ -92,7 +92,7 @@ class Replica(ReplicaState):
         """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
         assert not self._pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
-        self.local.restart(self.now_ms)
+        self.local_sessions.touch_all(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
@@ -104,23 +104,23 @@ class Replica(ReplicaState):
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> Learning:
         """Become a learner that is in sync with the leader of `epoch` at the other end of `link`."""
         self._end_read_only()
-        self.local.restart(self.now_ms)
+        self.local_sessions.touch_all(self.now_ms)
         self.epoch_zxid = epoch << 32
         self._replies_early = True
         self.role = learning = Learning(self, ensemble, link)
         newcomers.go_on(self)
         return learning
 
-    def look(self, reason: str, *, expects_leader: bool = False) -> None:
+    def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
         """Become idle, and close all connections that have a session. Pending segments may still be committed later.
 
         Connecting clients are closed too, unless `expects_leader` is set. A server in read-only mode stays in it.
         """
         if not self.role.is_read_only:
-            newcomers.expect_leader(self, expects_leader or self.held is not None)
+            newcomers.expect_leader(self, expects_leader or self.held_for_switch is not None)
             self._become_idle(reason)
 
-    def part(self, is_parting: bool) -> None:
+    def set_switching(self, is_parting: bool) -> None:
         """Set whether this server is about to switch to another ensemble.
 
         Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
@@ -132,8 +132,8 @@ class Replica(ReplicaState):
         self.role = Idle(reason)
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
-        stay = self.newcomers if newcomers.are_held(self) else {}
-        ended = [each for each in self.conversations if each.state != ConversationState.GREETING and each not in stay]
+        stay = self.pending_connections if newcomers.are_held(self) else {}
+        ended = [each for each in self.conversations if each.state != ConversationState.HANDSHAKE and each not in stay]
         for conversation in ended:
             conversation.end(None)
         if ended:
@@ -145,10 +145,10 @@ class Replica(ReplicaState):
         self.outstanding.clear()
         self.outstanding_bytes = 0
         self.syncs.waiting.clear()
-        self.joined.clear()
+        self.just_connected.clear()
         self.tracker = SessionTracker(self.settings.tick_ms)
 
-    def rely_on_tree(self, has_tree: bool) -> None:
+    def set_tree_readable(self, has_tree: bool) -> None:
         """Set whether the tree may be read. The server empties it if the leader's snapshot does not fit beside it."""
         self._has_tree = has_tree
         if not has_tree:
@@ -163,28 +163,28 @@ class Replica(ReplicaState):
         self.role.tick()
         newcomers.give_up(self)
         self.mirrors.tick()
-        if self.local and self.role.is_serving:
+        if self.local_sessions and self.role.is_serving:
             connecting.expire_local(self)
-        self.settle()
+        self.resume_clients()
         if self.settings.read_only_mode and type(self.role) is Idle and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
             if idle_ms >= max(PATIENCE_MS, self.settings.tick_ms):
-                self.local.restart(self.now_ms)
+                self.local_sessions.touch_all(self.now_ms)
                 self.role = ReadOnly(self, self.role.reason)
                 self.notice(f"no leader for {idle_ms} ms: read-only mode begins")
 
-    def postpone(self, by_ms: int) -> None:
+    def extend_sessions(self, by_ms: int) -> None:
         """Extend all sessions by `by_ms`, because the server was paused that long and could not receive pings."""
         self.tracker.postpone(by_ms)
-        self.local.tracker.postpone(by_ms)
+        self.local_sessions.tracker.postpone(by_ms)
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def converse(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> Conversation:
+    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> Conversation:
         """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
-        conversation = Conversation(peer, self.ready, self.leave, self.time_ms, self.memory, fixed_bytes)
+        conversation = Conversation(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
         self.conversations[conversation] = None
-        self.memory.enter(conversation)
+        self.memory.add(conversation)
         return conversation
 
     def receive(self, conversation: Conversation, data: bytes) -> None:
@@ -219,7 +219,7 @@ class Replica(ReplicaState):
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
         return requests.is_blocked(self, conversation)
 
-    def settle(self) -> None:
+    def resume_clients(self) -> None:
         """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.
 
         Call this after every event that did not come from a client.
@@ -229,8 +229,8 @@ class Replica(ReplicaState):
         if self.stalled and self.outstanding_bytes <= self.outstanding_bytes_max:
             self.ready.update(self.stalled)  # The network layer will see that they can continue.
             self.stalled.clear()
-        while self.joined:
-            conversation, _ = self.joined.popitem()
+        while self.just_connected:
+            conversation, _ = self.just_connected.popitem()
             if conversation.has_input:
                 self.receive(conversation, b"")
 
@@ -251,7 +251,7 @@ class Replica(ReplicaState):
         txns = segments.txns(segment)
         if self.role.is_serving:  # Segments received while catching up are old, and would distort the latency.
             self.figures.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
-        self.expect(segment, self.role.claim(txns, claims))
+        self.add_pending(segment, self.role.match_proposals(txns, claims))
         return txns
 
     def drop_after(self, zxid: int) -> None:
@@ -277,7 +277,7 @@ class Replica(ReplicaState):
         `zxid` must be the end of a segment. Raises InvariantError if a segment's digest differs from this tree's.
         """
         tree, pending, syncs, recent = self.tree, self._pending, self.syncs, self._recent
-        commits, witness, mirrors = self._commits, self.witness, self.mirrors
+        commits, witness, mirrors = self._commits, self.apply_hook, self.mirrors
         while pending and pending[0][0].last_zxid <= zxid:
             segment, proposals = pending[0]
             while recent[0][0] < segment.digest_zxid and len(recent) > 1:
@@ -291,13 +291,13 @@ class Replica(ReplicaState):
             self.applied_crc = segment.crc
             if self.audit is not None:
                 self.audit(proposals)
-            publishes_each = mirrors.announce(segment, proposals) if mirrors.feeds else False
+            publishes_each = mirrors.publish_segment(segment, proposals) if mirrors.streams else False
             if syncs.waiting or witness is not None or publishes_each:
                 for number, proposal in enumerate(proposals, segment.first_zxid):
-                    syncs.answer_before(number)
+                    syncs.complete_before(number)
                     if isinstance(proposal.conversation, Conversation):
                         answers.answer_syncs(self, proposal.conversation)
-                    opened = mirrors.before(number, proposal.txn) if publishes_each else None
+                    opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
                     if witness is None:
                         commits.commit(proposal, number)
                     else:
@@ -306,9 +306,9 @@ class Replica(ReplicaState):
                         commits.commit(proposal, number)
                         witness.after(number, txn)
                     if opened:
-                        mirrors.after(opened)
+                        mirrors.after_txn(opened)
                 if publishes_each:
-                    mirrors.finish()
+                    mirrors.finish_segment()
             else:
                 commits.commit_all(proposals, segment.first_zxid)
             if len(self.ready) == 1 and self._replies_early and self.send_early is not None:
@@ -321,13 +321,13 @@ class Replica(ReplicaState):
                     self.time_ms - proposals[-1].txn[3],
                     leads=type(self.role) is Leading,
                 )
-            tree.seal(sum_up if self.passes is None else self.passes.sum_up)
+            tree.seal(sum_up if self.extension is None else self.extension.sum_up)
             recent.append((tree.zxid, tree.digest))
             if tree.zxid >= self._digest_due_zxid:
                 self._keep_digest()
         if syncs.waiting:
-            syncs.answer_due(tree.zxid)
-        assert pending or not len(self.outstanding) or self.role.open_count, "change records outlived their txns"
+            syncs.complete_due(tree.zxid)
+        assert pending or not len(self.outstanding) or self.role.unsealed_count, "change records outlived their txns"
 
 
 compiled.bind(Replica)

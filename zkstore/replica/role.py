@@ -37,19 +37,19 @@ class OtherServers(Protocol):
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message on a link."""
 
-    def confirm(self) -> int:
+    def confirm_leadership(self) -> int:
         """Ask a quorum to confirm this leader, and return a ticket. `Leading.on_confirmed` receives tickets in order.
 
         Return 0 if no other server could be the leader, so that no check is needed.
         """
 
-    def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
+    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
         """Return whether a quorum of `members` is in sync with this leader, not counting those in `without`."""
 
-    def in_step(self) -> set[int]:
+    def synced_learners(self) -> set[int]:
         """Return the ids of the learners that are in sync with this leader, so that their acks count if they vote."""
 
-    def away(self) -> set[int]:
+    def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
@@ -58,10 +58,10 @@ class OtherServers(Protocol):
         With `goes_back`, assume that all members want a downgrade.
         """
 
-    def go_over_alone(self, version: int) -> bool:
+    def set_standalone_version(self, version: int) -> bool:
         """Switch a standalone server to this format version. Return False if that is not possible."""
 
-    def wanted_members(self) -> Membership | None:
+    def configured_members(self) -> Membership | None:
         """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
 
     def is_moving(self) -> bool:
@@ -75,19 +75,19 @@ class Alone:
         """Raise AssertionError: a standalone server has no links."""
         raise AssertionError(f"{message!r} on link {link}, but there is no other server")
 
-    def confirm(self) -> int:
+    def confirm_leadership(self) -> int:
         """Return 0: no other server could be the leader."""
         return 0
 
-    def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
+    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
         """Return False: no other server is in sync with this one."""
         return False
 
-    def in_step(self) -> set[int]:
+    def synced_learners(self) -> set[int]:
         """Return no ids: there are no learners."""
         return set()
 
-    def away(self) -> set[int]:
+    def absent_members(self) -> set[int]:
         """Return no ids: there are no other members."""
         return set()
 
@@ -95,11 +95,11 @@ class Alone:
         """Return the first version: there are no members to agree on another."""
         return FIRST
 
-    def go_over_alone(self, version: int) -> bool:
+    def set_standalone_version(self, version: int) -> bool:
         """Return True: nothing prevents the switch."""
         return True
 
-    def wanted_members(self) -> Membership | None:
+    def configured_members(self) -> Membership | None:
         """Return None: a standalone server has no membership."""
         return None
 
@@ -130,7 +130,7 @@ class Role(Protocol):
         """The number of clients' writes that are in flight."""
 
     @property
-    def open_count(self) -> int:
+    def unsealed_count(self) -> int:
         """The number of writes that are not yet in a segment."""
 
     @property
@@ -162,22 +162,22 @@ class Role(Protocol):
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
         """Create a session. This leads to `clients.sessions.admit`, or closes the connection."""
 
-    def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session. This leads to `clients.sessions.admit` or `refuse`, or closes the connection."""
 
-    def identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: Conversation) -> None:
         """Called when a client has obtained its session or a new identity."""
 
-    def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
+    def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Called when a createSession txn has been applied."""
 
-    def session_closed(self, session_id: int) -> None:
+    def on_session_closed(self, session_id: int) -> None:
         """Called when a closeSession txn has been applied."""
 
-    def config_applied(self) -> None:
+    def on_config_applied(self) -> None:
         """Called when a reconfig txn has been applied."""
 
-    def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
+    def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return a proposal for each txn of a received segment: the one that waits for it, or one without a client."""
 
     def tick(self) -> None:
@@ -199,7 +199,7 @@ class Idle:
     is_read_only = False
     is_overloaded = False
     outstanding_count = 0
-    open_count = 0
+    unsealed_count = 0
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
@@ -235,23 +235,23 @@ class Idle:
         """Close the connection, so that the client tries another server."""
         conversation.end(f"no sessions are served: {self.reason}")
 
-    def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Close the connection, so that the client tries another server, where its session may be alive."""
         conversation.end(f"no sessions are served: {self.reason}")
 
-    def identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: Conversation) -> None:
         """Do nothing: this client cannot write."""
 
-    def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
+    def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Do nothing: the leader tracks session timeouts."""
 
-    def session_closed(self, session_id: int) -> None:
+    def on_session_closed(self, session_id: int) -> None:
         """Do nothing: the leader tracks session timeouts."""
 
-    def config_applied(self) -> None:
+    def on_config_applied(self) -> None:
         """Do nothing: no reconfig is pending here."""
 
-    def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
+    def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return proposals without clients."""
         return unclaimed(txns)
 

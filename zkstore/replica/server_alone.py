@@ -53,7 +53,7 @@ def alone(
     directory's format version.
     """
     settings = PeerSettings(
-        replica.settings.server_id, replica.make_password(), tick_ms=replica.settings.tick_ms, is_alone=True
+        replica.settings.server_id, replica.make_password(), tick_ms=replica.settings.tick_ms, is_standalone=True
     )
     line = membership.parse_member(settings.server_id, "localhost:2888:3888", "a standalone server")
     members = Membership((line,), ensemble_version=version)

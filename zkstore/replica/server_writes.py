@@ -24,4 +24,4 @@ def write(replica: Replica, opcode: int, body: bytes) -> None:
 def fill(replica: Replica) -> None:
     """If this server is the leader, make sure that another txn follows the latest one."""
     if isinstance(replica.role, Leading):
-        replica.role.fill()
+        replica.role.propose_noop()

@@ -22,7 +22,7 @@ class RequestLimits:
         drops_stale: whether a request that has waited longer than its session timeout closes its connection instead.
     """
 
-    under_way_max: int
+    in_flight_max: int
     wait_ms_max: int = 0
     drops_stale: bool = False
 
@@ -64,7 +64,7 @@ class ReplicaSettings:
     x509_super_user: str | None = None
     acl_schemes: frozenset[str] = acls.DEFAULT_SCHEMES
     ensemble_names: frozenset[str] = frozenset()
-    demanded_schemes: frozenset[str] = frozenset()
+    required_schemes: frozenset[str] = frozenset()
     sasl: SaslSettings | None = None
     any_sasl_user: str | None = None
     skip_acl: bool = False
@@ -72,7 +72,7 @@ class ReplicaSettings:
     enforce_quota: bool = False
     reconfig_enabled: bool = False
     standalone_enabled: bool = True
-    refuses_early: bool = False
+    eager_acl_check: bool = False
     read_only_mode: bool = False
     local_sessions: bool = False
     local_sessions_upgrading: bool = False
@@ -85,7 +85,7 @@ class ReplicaSettings:
     requests: RequestLimits | None = None
     compiled: bool = True
 
-    def lets_in(self, identities: Iterable[Identity]) -> bool:
+    def is_authenticated(self, identities: Iterable[Identity]) -> bool:
         """Return whether a client with these identities satisfies `required_schemes`."""
-        demanded = self.demanded_schemes
+        demanded = self.required_schemes
         return not demanded or any(identity.scheme in demanded for identity in identities)

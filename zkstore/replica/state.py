@@ -106,37 +106,38 @@ class ReplicaState:
         "_digest_due_zxid",
         "_pending",
         "applied_crc",
-        "arrivals",
-        "attached",
+        "apply_hook",
         "audit",
+        "by_session",
+        "children_cache",
         "conversations",
         "digests",
         "epoch_zxid",
+        "extension",
         "figures",
         "frame_bytes_max",
-        "held",
+        "held_for_switch",
+        "hold_until_ms",
         "is_memory_tight",
-        "joined",
+        "just_connected",
         "learned_crc",
         "learned_zxid",
-        "listings",
-        "local",
+        "local_sessions",
+        "long_requests",
         "make_password",
         "memory",
         "mirrors",
-        "newcomers",
-        "newcomers_until_ms",
         "next_session_id",
         "notices",
         "now_ms",
         "outstanding",
         "outstanding_bytes",
         "outstanding_bytes_max",
-        "passes",
+        "pending_connections",
         "pending_count",
+        "read_history",
         "ready",
         "refuses_growth",
-        "remember",
         "reserve_bytes",
         "role",
         "send_early",
@@ -147,7 +148,6 @@ class ReplicaState:
         "tracker",
         "tree",
         "watches",
-        "witness",
         "words",
     )
 
@@ -163,7 +163,7 @@ class ReplicaState:
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         self.settings = settings
-        self.passes = quick.passes if settings.compiled else None
+        self.extension = quick.passes if settings.compiled else None
         self.now_ms = now_ms
         self.time_ms = time_ms
         self.frame_bytes_max = settings.frame_bytes_max
@@ -173,21 +173,21 @@ class ReplicaState:
         self.stalled: dict[Conversation, None] = {}
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
-        self.local = LocalSessions(settings.tick_ms)
-        self.attached: dict[int, Conversation] = {}
-        self.newcomers: dict[Conversation, ConnectRequest] = {}
-        self.newcomers_until_ms = now_ms
-        self.held: dict[Conversation, ConnectRequest] | None = None
+        self.local_sessions = LocalSessions(settings.tick_ms)
+        self.by_session: dict[int, Conversation] = {}
+        self.pending_connections: dict[Conversation, ConnectRequest] = {}
+        self.hold_until_ms = now_ms
+        self.held_for_switch: dict[Conversation, ConnectRequest] | None = None
         self.conversations: dict[Conversation, None] = {}
         self.ready: dict[Conversation, None] = {}
         self.figures = Figures()
-        self.arrivals = Arrivals()
-        self.remember: Callable[[Lookup], None] | None = None
+        self.long_requests = Arrivals()
+        self.read_history: Callable[[Lookup], None] | None = None
         self.words: dict[bytes, Word] = {}
         self.is_memory_tight = self.refuses_growth = False
         self.audit: Audit | None = None
         self.send_early: Callable[[], None] | None = None
-        self.witness: Witness | None = None
+        self.apply_hook: Witness | None = None
         self.notices: list[str] = []
         self.make_password = make_password
         self.next_session_id = first_session_id(settings.server_id, time_ms)
@@ -197,7 +197,7 @@ class ReplicaState:
         self.pending_count = 0
         self.epoch_zxid = 0
         self.syncs = Syncs()
-        self.joined: dict[Conversation, None] = {}
+        self.just_connected: dict[Conversation, None] = {}
         self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
 
@@ -205,7 +205,7 @@ class ReplicaState:
         self.tree = tree
         self.learned_zxid = tree.zxid
         self.learned_crc = self.applied_crc = crc
-        self.listings = Listings(tree)
+        self.children_cache = Listings(tree)
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
         self._keep_digest()
@@ -218,7 +218,7 @@ class ReplicaState:
     @property
     def has_outstanding(self) -> bool:
         """Whether any proposal or segment awaits its commit."""
-        return bool(self.role.open_count or self._pending)
+        return bool(self.role.unsealed_count or self._pending)
 
     @property
     def pending_bytes(self) -> int:
@@ -237,18 +237,18 @@ class ReplicaState:
         """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
 
-    def leave(self, conversation: Conversation) -> None:
+    def remove_connection(self, conversation: Conversation) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.conversations.pop(conversation, None)
         self.figures.sent += conversation.sent
         self.watches.drop(conversation)
         self.mirrors.drop(conversation)
         conversation.waiting.clear()
-        self.joined.pop(conversation, None)
+        self.just_connected.pop(conversation, None)
         self.stalled.pop(conversation, None)
-        self.newcomers.pop(conversation, None)
-        if self.attached.get(conversation.session_id) is conversation:
-            del self.attached[conversation.session_id]
+        self.pending_connections.pop(conversation, None)
+        if self.by_session.get(conversation.session_id) is conversation:
+            del self.by_session[conversation.session_id]
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
@@ -256,14 +256,14 @@ class ReplicaState:
 
     # --- segments ---------------------------------------------------------------------------------
 
-    def expect(self, segment: Segment, proposals: list[Proposal]) -> None:
+    def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Queue the next segment, with its proposals, to await its commit."""
         self._pending.append((segment, proposals))
         self.pending_count += len(proposals)
         self.learned_zxid = segment.last_zxid
         self.learned_crc = segment.crc
 
-    def forget_pending(self) -> list[Proposal]:
+    def discard_pending(self) -> list[Proposal]:
         """Discard all uncommitted segments, and return their proposals in order."""
         lost = [proposal for _, proposals in self._pending for proposal in proposals]
         self._pending.clear()

@@ -20,12 +20,12 @@ UNKNOWN_ZXID: Final = 1 << 63
 class ConversationState(IntEnum):
     """The stages of a client connection. The module `connection` describes them."""
 
-    GREETING = 0
-    JOINING = 1
+    HANDSHAKE = 0
+    CONNECTING = 1
     SERVING = 2
-    LEAVING = 3
+    CLOSING = 3
     ENDED = 4
-    PROVING = 5
+    AUTHENTICATING = 5
 
 
 class Deferred(NamedTuple):
@@ -38,7 +38,7 @@ class Deferred(NamedTuple):
     opcode: int
     body: bytes
     identities: tuple[Identity, ...]
-    answer_bytes: int = 0
+    reply_bytes: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -51,14 +51,14 @@ class PendingSync:
 
     zxid: int
     is_confirmed: bool
-    tell: Callable[[PendingSync], None]
+    on_done: Callable[[PendingSync], None]
     xid: int
     body: bytes
-    is_answered: bool = False
+    is_complete: bool = False
 
-    def answer(self) -> None:
+    def complete(self) -> None:
         """Called when there is nothing left to wait for."""
-        self.tell(self)
+        self.on_done(self)
 
 
 class Lookup(Protocol):
@@ -72,10 +72,10 @@ class Lookup(Protocol):
     def is_wanted(self) -> bool:
         """Whether the client is still waiting for the reply."""
 
-    def reassure(self) -> None:
+    def keep_alive(self) -> None:
         """Touch the session and send a ping reply, so that neither side times out during a slow request."""
 
-    def answer(self, code: int, body: bytes) -> None:
+    def reply(self, code: int, body: bytes) -> None:
         """Send the reply. Do nothing if the client has disconnected."""
 
 
@@ -84,9 +84,9 @@ class Waiting(Protocol):
 
     zxid: int
     is_confirmed: bool
-    is_answered: bool
+    is_complete: bool
 
-    def answer(self) -> None:
+    def complete(self) -> None:
         """Called when there is nothing left to wait for."""
 
 
@@ -102,19 +102,19 @@ class Syncs:
     def __init__(self) -> None:
         self.waiting: deque[Waiting] = deque()
 
-    def answer_due(self, zxid: int) -> None:
+    def complete_due(self, zxid: int) -> None:
         """Complete the confirmed entries that wait for nothing after `zxid`, which has been applied."""
         waiting = self.waiting
-        while waiting and (waiting[0].is_answered or (waiting[0].is_confirmed and waiting[0].zxid <= zxid)):
-            waiting.popleft().answer()
+        while waiting and (waiting[0].is_complete or (waiting[0].is_confirmed and waiting[0].zxid <= zxid)):
+            waiting.popleft().complete()
 
-    def answer_before(self, zxid: int) -> None:
+    def complete_before(self, zxid: int) -> None:
         """Complete the entries that precede txn `zxid`. Its commit also confirms the leader for them."""
         waiting = self.waiting
-        while waiting and (waiting[0].is_answered or waiting[0].zxid < zxid):
-            waiting.popleft().answer()
+        while waiting and (waiting[0].is_complete or waiting[0].zxid < zxid):
+            waiting.popleft().complete()
 
-    def release(self) -> None:
+    def complete_all(self) -> None:
         """Complete all entries, because the proposals that they waited for were lost."""
         while self.waiting:
-            self.waiting.popleft().answer()
+            self.waiting.popleft().complete()

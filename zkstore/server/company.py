@@ -49,7 +49,7 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
     A server that has taken over never follows the Apache ensemble again, even if its configuration still says so. If
     the server stopped in the middle of the takeover, this function completes it.
     """
-    if store.log.succession is None:
+    if store.log.takeover_state is None:
         return config
     from zkstore.takeover import founding
 
@@ -103,23 +103,23 @@ class Company:
         self._on_client_move = on_client_move
         self._on_takeover = on_takeover
         self.takeover = self._make_participant(token, is_super)
-        self.others = self._make_peers(config.ensemble)
+        self.peers = self._make_peers(config.ensemble)
 
     def attach(self, host: Host, port: ClientPort) -> None:
         """Make `host` send to the peers, and make the loop of `port` read from them."""
         self._host, self._port = host, port
-        host.meet(self.others)
-        for descriptor, ready in self.others.sources.items():
+        host.set_peers(self.peers)
+        for descriptor, ready in self.peers.sources.items():
             port.add_source(descriptor, ready)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""
         takeover, successor = self.takeover, self._config.ensemble and self._config.ensemble.successor
         async with trio.open_nursery() as nursery:
-            await nursery.start(self.others.run)
+            await nursery.start(self.peers.run)
             task_status.started()
             if takeover is not None and successor is None:
-                nursery.start_soon(takeover.watch_old)
+                nursery.start_soon(takeover.watch_old_servers)
             elif takeover is not None:
                 # Import this now, so that clients do not wait for the import during the takeover.
                 await trio.to_thread.run_sync(import_module, "zkstore.server.member.neighbours")
@@ -131,9 +131,9 @@ class Company:
             return
         await self._take_over(takeover, successor)
         async with trio.open_nursery() as nursery:
-            await nursery.start(self.others.run)
+            await nursery.start(self.peers.run)
             self._dispatch(self._member.start)
-            nursery.start_soon(takeover.watch_old)
+            nursery.start_soon(takeover.watch_old_servers)
 
     def _make_peers(self, ensemble: EnsembleConfig | None) -> Companions:
         if ensemble is None:
@@ -146,7 +146,7 @@ class Company:
                 self._checkpoints,
                 ensemble,
                 dispatch=self._dispatch,
-                record=lambda task: self._host.note(task),
+                record=lambda task: self._host.record(task),
                 certificates=self._certificates,
                 takeover=self.takeover if ensemble.successor is not None else None,
             )
@@ -160,7 +160,7 @@ class Company:
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),
             dispatch=self._dispatch,
             on_client_move=self._on_client_move,
-            on_lines_outdated=lambda members_crc: self._host.note(Overrule(members_crc)),
+            on_lines_outdated=lambda members_crc: self._host.record(Overrule(members_crc)),
             certificates=self._certificates,
         )
 
@@ -168,7 +168,7 @@ class Company:
 
     def _make_participant(self, token: str, is_super: Authenticate) -> TakeoverParticipant | None:
         ensemble = self._config.ensemble
-        if ensemble is None or (ensemble.successor is None and self._store.log.succession is None):
+        if ensemble is None or (ensemble.successor is None and self._store.log.takeover_state is None):
             return None
         from zkstore.takeover.participant import TakeoverParticipant
 
@@ -200,15 +200,15 @@ class Company:
     async def _take_over(self, takeover: TakeoverParticipant, ensemble: EnsembleConfig) -> None:
         """Leave the Apache ensemble, and become a member of `ensemble`."""
         replica = self._member.replica
-        replica.part(True)
+        replica.set_switching(True)
         while self._host.disk.is_busy:
             await trio.sleep(_DISK_POLL_S)
-        self._checkpoints.hold()  # The tree is ahead of the log until the first segment is written.
+        self._checkpoints.pause()  # The tree is ahead of the log until the first segment is written.
         try:
-            await takeover.begin_own()
+            await takeover.start_new_ensemble()
         finally:
-            self._checkpoints.go_on(replica.tree)
+            self._checkpoints.resume(replica.tree)
         boot.begin_own(self._config, ensemble, self._store, self._member)
-        self.others = self._make_peers(ensemble)
+        self.peers = self._make_peers(ensemble)
         self.attach(self._host, self._port)
         self._on_takeover(ensemble)

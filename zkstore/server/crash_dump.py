@@ -104,7 +104,7 @@ def _write_tree(path: Path, tree: Tree, crc: int) -> None:
     checkpoint.begin()
     znodes = iter(tree.records.items())
     while batch := list(islice(znodes, _BATCH_ZNODES)):
-        checkpoint.put_for_good(batch)
+        checkpoint.put_incoming(batch)
     checkpoint.finish(Mark(tree.zxid, tree.digest, crc), dict(tree.sessions))
 
 

@@ -51,17 +51,17 @@ class Rights:
         self._config = view.config()
         self._settings, self._tree = view.member.replica.settings, view.member.replica.tree
         self._listable: dict[bytes, bool] = {}
-        self.has_failed = False
+        self.auth_failed = False
         address = acls.ip_identity(request.acl_address)
         identities = [address, *(logged_in or self._presented_identities())]
         if request.certificate is not None:
             identities += self._authenticate("x509")
         self._identities = tuple(dict.fromkeys(identities))
-        self.proved = self._identities[1:]
-        self.asker = HistoryAsker(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
+        self.authenticated = self._identities[1:]
+        self.access = HistoryAsker(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
 
     def _presented_identities(self) -> Sequence[Identity]:
-        if self._request.is_owners:
+        if self._request.is_from_owner:
             return (SUPER,)
         authorization = self._request.headers.get("authorization")
         return () if authorization is None else self._authenticate(authorization)
@@ -71,15 +71,17 @@ class Rights:
             scheme, credential = _parse_authorization(authorization)
             return self._view.authenticate(scheme, credential, self._request.acl_address, self._request.certificate)
         except (AuthFailedError, ValueError, ProtocolError):  # The last two mean a certificate without a name.
-            self.has_failed = True
+            self.auth_failed = True
             return ()
 
     # --- who the caller is ------------------------------------------------------------------------
 
     @property
-    def is_let_in(self) -> bool:
+    def is_admitted(self) -> bool:
         """Whether the caller gets more than stats. If clients need a login or a certificate, so does the caller."""
-        return self.asker.is_super or (self._settings.lets_in(self._identities) and not self._lacks_certificate)
+        return self.access.is_super or (
+            self._settings.is_authenticated(self._identities) and not self._lacks_certificate
+        )
 
     @property
     def is_local(self) -> bool:
@@ -91,7 +93,7 @@ class Rights:
         """Whether the caller is super, or has all permissions on `/` and is named there as an administrator."""
         named = tuple(entry for entry in self._tree.acl(ROOT) if not acls.allows((entry,), acls.ALL, _ANYBODY))
         is_named = bool(named) and acls.allows(named, acls.ADMIN, self._identities)
-        return self.asker.is_super or (is_named and self.has_all_rights_on_root)
+        return self.access.is_super or (is_named and self.has_all_rights_on_root)
 
     @property
     def has_all_rights_on_root(self) -> bool:
@@ -106,21 +108,23 @@ class Rights:
 
     def _is_known_by(self, some_acls: Iterable[tuple[Acl, ...]]) -> bool:
         """Return whether the caller has an identity that cannot be made up. A digest user must appear in an ACL."""
-        if any(each.scheme != "digest" for each in self.proved):
+        if any(each.scheme != "digest" for each in self.authenticated):
             return True
-        return bool(self.proved) and any((entry.scheme, entry.id) in self.proved for acl in some_acls for entry in acl)
+        return bool(self.authenticated) and any(
+            (entry.scheme, entry.id) in self.authenticated for acl in some_acls for entry in acl
+        )
 
     # --- what the caller may do -------------------------------------------------------------------
 
     @property
     def may_write(self) -> bool:
         """Whether the caller may attempt writes at all. ACLs still apply to each write."""
-        return self.is_let_in and (self.is_local or bool(self.proved) or self.has_all_rights_on_root)
+        return self.is_admitted and (self.is_local or bool(self.authenticated) or self.has_all_rights_on_root)
 
     @property
     def may_run_commands(self) -> bool:
         """Whether the caller may run the admin commands that list or reset something."""
-        return self.is_local or (self.is_let_in and self.has_all_rights_on_root)
+        return self.is_local or (self.is_admitted and self.has_all_rights_on_root)
 
     @property
     def is_trusted(self) -> bool:
@@ -130,14 +134,16 @@ class Rights:
     def may_copy(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may read all of a znode with this ACL, including the digests in the ACL."""
         has_digests = any(entry.scheme == "digest" for entry in acl)
-        return self.asker.may(acls.READ, acl) and (not has_digests or self.asker.may(acls.ADMIN, acl))
+        return self.access.has_permission(acls.READ, acl) and (
+            not has_digests or self.access.has_permission(acls.ADMIN, acl)
+        )
 
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
         is_open = acls.allows_all(acl, acls.ALL, self._identities, self._settings.any_sasl_user)
         return is_open or self._settings.skip_acl or is_zookeepers(path)
 
-    async def demand_known_name(self) -> None:
+    async def check_host_name(self) -> None:
         """Raise HttpError if the request may come from another website (see `net.http.guard`).
 
         Call this before any change. Such a website can make up a password, but has none that an ACL names.
@@ -174,7 +180,7 @@ class Rights:
         """
         above, end = ROOT, 0
         while above in self._tree.records:
-            if not self.asker.may(acls.READ, self._tree.acl(above)):
+            if not self.access.has_permission(acls.READ, self._tree.acl(above)):
                 return False
             if end == len(path):
                 break

@@ -96,10 +96,10 @@ class Limit(NamedTuple):
         is_unset: no limit is configured, so the machine's memory is the limit.
     """
 
-    whole_bytes: int
+    total_bytes: int
     own_bytes: int
     growth_bytes: int
-    is_machines: bool
+    is_unset: bool
 
 
 class Allowance(NamedTuple):
@@ -114,7 +114,7 @@ class Allowance(NamedTuple):
     """
 
     is_tight: bool
-    room_bytes: int
+    headroom_bytes: int
     reserved_bytes: int
     outstanding_bytes_max: int
     batch_bytes_max: int
@@ -127,7 +127,7 @@ class Budget:
         self._weight_max = 0
         self._is_tight = False
 
-    def judge(self, tree: Tree, used_bytes: int, limit_bytes: int, system_bytes: int) -> Allowance:
+    def compute(self, tree: Tree, used_bytes: int, limit_bytes: int, system_bytes: int) -> Allowance:
         """Compute the allowance for the current memory use.
 
         Writes are rejected at `limit_bytes`, or earlier if the reserve would not fit below `system_bytes`, which the
@@ -233,7 +233,7 @@ def child_command() -> list[str]:
     The child fails if it needs more than is left now. If memory still runs out, the OOM killer picks the child first.
     """
     limit = limit_now()
-    if limit.is_machines:
+    if limit.is_unset:
         return [sys.executable, "-m", "zkstore"]
     system = limit.own_bytes
     give_back()

@@ -66,7 +66,7 @@ class ServiceManager:
         """Report that a graceful shutdown has begun."""
         self._enqueue(_STOPPING)
 
-    async def reassure(self) -> None:
+    async def ping_watchdog(self) -> None:
         """Ping the watchdog, if there is one, twice per period for as long as the event loop runs."""
         while self._address is not None and self._watchdog_s:
             self._enqueue("WATCHDOG=1")

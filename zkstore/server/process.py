@@ -86,7 +86,7 @@ async def serve(
                 await nursery.start(service.run)
                 async with trio.open_nursery() as waiting:
                     waiting.start_soon(_announce, service, config, announce, manager)
-                    waiting.start_soon(manager.reassure)
+                    waiting.start_soon(manager.ping_watchdog)
                     if first_process.is_first():
                         waiting.start_soon(first_process.reap)
                     async for number in signals:

@@ -98,7 +98,7 @@ class Service:
         self._budget = memory.Budget()
         self.replica = Replica(
             recovered.tree,
-            replace(replica_settings(config, auth), given_up_zxids=store.log.given_up),
+            replace(replica_settings(config, auth), given_up_zxids=store.log.discarded_zxids),
             now_ms=monotonic_ms(),
             time_ms=wall_ms(),
             last_crc=boot.last_crc(store, recovered),
@@ -117,7 +117,7 @@ class Service:
             checkpoint_txns=config.checkpoint_txns,
         )
         try:
-            self.company = Company(
+            self.cluster = Company(
                 config,
                 self.member,
                 store,
@@ -133,7 +133,7 @@ class Service:
             for listener in self.ports.listeners:
                 listener.socket.close()
             raise
-        self.host = Host(self.member, store, self.checkpoints, self.company.others, self._check_memory)
+        self.host = Host(self.member, store, self.checkpoints, self.cluster.peers, self._check_memory)
         self.port = ClientPort(
             self.replica,
             self.ports.listeners,
@@ -149,7 +149,7 @@ class Service:
             certificates=auth.certificates,
         )
         self.port.add_source(self.host.disk.descriptor, self.host.acknowledge)
-        self.company.attach(self.host, self.port)
+        self.cluster.attach(self.host, self.port)
         if not failpoints.are_armed():  # Failpoints rely on replies being sent after the commit.
             self.replica.send_early = self.port.send_early
         self.history: HistoryService | None = None
@@ -161,9 +161,9 @@ class Service:
             self.replica.mirrors.key = secrets.token_bytes(16)
         self.forgetting = Forgetting(self.replica, store, self.checkpoints, is_alone=config.ensemble is None)
         self._mirror_catch_up = CatchingUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
-        self.forgetting.readers.append(self._mirror_catch_up.look_anew)
+        self.forgetting.readers.append(self._mirror_catch_up.invalidate)
         if self.history is not None:
-            self.forgetting.readers.append(self.history.look_anew)
+            self.forgetting.readers.append(self.history.invalidate)
         plain, secure = self.ports.plain, self.ports.secure
         self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
         self.view: ServerView = ServerView(
@@ -173,7 +173,7 @@ class Service:
             self.port,
             self.host.disk,
             self.checkpoints,
-            self.company.others.role_metrics,
+            self.cluster.peers.role_metrics,
         )
         self.view.recovered_txns.add(recovered.report.txns)
         self.replica.words.update(words_of(self.view))
@@ -187,8 +187,8 @@ class Service:
 
     async def wait_until_serving(self) -> str:
         """Wait until clients are served, and return this server's mode: standalone, leader, follower or observer."""
-        await self.company.others.serving.wait()
-        return self.company.others.mode
+        await self.cluster.peers.serving.wait()
+        return self.cluster.peers.mode
 
     def stop(self) -> None:
         """Begin a graceful shutdown. `run` returns when it is complete."""
@@ -205,7 +205,7 @@ class Service:
         """Serve until `stop`. Raises InvariantError, and StorageError if the disk can no longer be trusted."""
         try:
             async with trio.open_nursery() as nursery:
-                await nursery.start(self.company.run)
+                await nursery.start(self.cluster.run)
                 self._check_memory()
                 self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
                 nursery.start_soon(self.port.run)
@@ -219,16 +219,16 @@ class Service:
                     nursery.start_soon(files.watch)
                 task_status.started()
                 await self._stopping.wait()
-                self.checkpoints.hurry()
+                self.checkpoints.begin_shutdown()
                 self.port.stop_accepting()
-                await self.company.others.resign()
+                await self.cluster.peers.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()
         except* crash_dump.MISTAKES as bugs:
             raise crash_dump.as_broken(bugs, self.replica.tree.zxid) from None
         finally:
             self.port.close()
-            self.company.others.close()
+            self.cluster.peers.close()
             self.host.disk.close()
 
     async def _finish(self) -> None:
@@ -244,10 +244,10 @@ class Service:
             elif not self.replica.ready:
                 break
         self.port.close()
-        if self.host.disk.owed:
+        if self.host.disk.deferred:
             return  # The disk is too full for the last segments. The leader resends them after the restart.
         tree = self.replica.tree
-        await self.checkpoints.write_last()
+        await self.checkpoints.write_final()
         with contextlib.suppress(DiskFullError):  # The next start records it.
             boot.note_version(self._store, self.member, is_ending=True)
         failpoints.hit("service.before_note")
@@ -264,11 +264,11 @@ class Service:
         self.ports, self._bound = move_ports(self.ports, self._bound, as_agreed(self._bound, before, now))
         self.port.listen_on(self.ports.listeners)
         addresses_file.write(self._bound.data_dir, self.ports, self._bound.ensemble)
-        self.view.moved(self._bound)
+        self.view.update_config(self._bound)
 
     def _on_takeover(self, ensemble: EnsembleConfig) -> None:
         self._bound = replace(self._bound, ensemble=ensemble)
-        self.view.moved(self._bound, self.company.others.role_metrics)
+        self.view.update_config(self._bound, self.cluster.peers.role_metrics)
 
     def _read_clocks(self) -> None:
         self.member.set_clocks(monotonic_ms(), wall_ms())
@@ -279,7 +279,7 @@ class Service:
             await trio.sleep(self.host.next_tick_s(self._tick_s))
             self._read_clocks()
             self.member.tick()
-            self.company.others.tick()
+            self.cluster.peers.tick()
             self.host.tick()
             self._check_memory()
             for notice in self.replica.notices:
@@ -298,20 +298,20 @@ class Service:
         limit, used = self._limit, memory.resident_bytes()
         if memory.is_scarce(used, limit.own_bytes):
             memory.stop_hoarding()
-        allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
+        allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         if allowance.is_tight and (not replica.is_memory_tight or replica.now_ms >= self._next_trim_ms):
             self._next_trim_ms = replica.now_ms + _TRIM_INTERVAL_MS
             memory.give_back()
             used = memory.resident_bytes()
-            allowance = self._budget.judge(replica.tree, used, limit.growth_bytes, limit.own_bytes)
-        replica.memory.limit(limit.whole_bytes, allowance.room_bytes)
-        replica.reserve_bytes = memory.reserve_bytes(used, limit.whole_bytes)
-        replica.arrivals.room_bytes = max(0, limit.growth_bytes - used)
+            allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
+        replica.memory.set_limit(limit.total_bytes, allowance.headroom_bytes)
+        replica.reserve_bytes = memory.reserve_bytes(used, limit.total_bytes)
+        replica.long_requests.room_bytes = max(0, limit.growth_bytes - used)
         replica.outstanding_bytes_max = allowance.outstanding_bytes_max
-        replica.listings.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.whole_bytes // _LISTINGS_DIVISOR)
-        self.host.room_bytes = max(0, allowance.room_bytes)
+        replica.children_cache.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.total_bytes // _LISTINGS_DIVISOR)
+        self.host.headroom_bytes = max(0, allowance.headroom_bytes)
         # Checkpointing in batches is slower, and unnecessary while most of the machine's memory is free.
-        has_plenty = limit.is_machines and used < limit.whole_bytes // _PLENTY_DIVISOR
+        has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR
         self._store.checkpoint.batch_bytes_max = None if has_plenty else allowance.batch_bytes_max
         if allowance.is_tight != replica.is_memory_tight:
             figures = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
@@ -319,10 +319,10 @@ class Service:
 
     def _set_tight(self, is_tight: bool, figures: str, reserved_bytes: int) -> None:
         self.replica.is_memory_tight = is_tight
-        self.member.heed_memory()
+        self.member.on_memory_changed()
         advice = memory.advice(reserved_bytes) if is_tight else ""
         logger.warning(
-            "memory: %s; %s%s", figures, memory.consequence(self.company.others.mode, is_tight=is_tight), advice
+            "memory: %s; %s%s", figures, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
         )
 
 
@@ -383,7 +383,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         x509_super_user=config.x509_super_user,
         acl_schemes=auth.acl_schemes,
         ensemble_names=config.ensemble_names,
-        demanded_schemes=auth.demanded_schemes,
+        required_schemes=auth.required_schemes,
         sasl=auth.sasl,
         any_sasl_user=config.sasl_any_user,
         skip_acl=config.skip_acl,
@@ -395,7 +395,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         requests=config.request_limits(),
         reconfig_enabled=config.reconfig_enabled,
         standalone_enabled=config.ensemble is None or config.ensemble.standalone_enabled,
-        refuses_early=config.checks_acl_early and config.ensemble is not None,
+        eager_acl_check=config.checks_acl_early and config.ensemble is not None,
         read_only_mode=config.read_only_mode,
         local_sessions=config.local_sessions and config.ensemble is not None,
         local_sessions_upgrading=config.local_sessions_upgrading,

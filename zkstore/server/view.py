@@ -134,7 +134,7 @@ class ServerView:
         """Return the server's configuration, with the ports that it actually listens on."""
         return self._config
 
-    def moved(self, config: Config, role_metrics: RoleMetrics | None = None) -> None:
+    def update_config(self, config: Config, role_metrics: RoleMetrics | None = None) -> None:
         """Update the configuration after the ports have moved, and `role_metrics` after a takeover."""
         self._config = config
         self.role_metrics = role_metrics or self.role_metrics
@@ -222,7 +222,7 @@ class ServerView:
 
     def history(self) -> HistoryExtent:
         """Return how far back the history goes, and the disk space that it uses."""
-        return self._history_gauge.look()
+        return self._history_gauge.measure()
 
     def quotas(self) -> Mapping[str, QuotaFigures]:
         """See `quotas_in_use`."""
@@ -258,13 +258,13 @@ class ServerView:
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
         """Return the sessions by expiry time, which only the leader tracks. In read-only mode, return local ones."""
-        return self._buckets(self._replica.local.tracker if self.is_read_only() else self._replica.tracker)
+        return self._buckets(self._replica.local_sessions.tracker if self.is_read_only() else self._replica.tracker)
 
     def local_expiry_buckets(self) -> Iterable[ExpiryBucket] | None:
         """Return the local sessions by expiry time, or None if they are disabled or the server is read-only."""
         if self.is_read_only() or not self._replica.settings.local_sessions:
             return None
-        return self._buckets(self._replica.local.tracker)
+        return self._buckets(self._replica.local_sessions.tracker)
 
     def _buckets(self, tracker: SessionTracker) -> list[ExpiryBucket]:
         to_wall_clock_ms = self._replica.time_ms - self._replica.now_ms
@@ -302,8 +302,8 @@ class ServerView:
 
     def digests(self) -> Iterable[tuple[int, int]]:
         """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""
-        if self._replica.witness is not None:
-            return list(self._replica.witness.digests)
+        if self._replica.apply_hook is not None:
+            return list(self._replica.apply_hook.digests)
         tree, kept = self._replica.tree, list(self._replica.digests)
         now = tree.zxid, tree.digest
         return kept if now in kept[-1:] else [*kept, now]
@@ -313,16 +313,16 @@ class ServerView:
         sizes = self._store.sizes()
         return DirectorySizes(sizes.tree_bytes + sizes.snapshots_bytes, sizes.log_file_bytes)
 
-    async def spare_readers(self) -> None:
+    async def checkpoint_for_readers(self) -> None:
         """See `Checkpoints.write_for_readers`."""
-        await self._checkpoints.spare_readers()
+        await self._checkpoints.write_for_readers()
 
     def shed_connections(self, percentage: int) -> int:
         """Close a random `percentage` of the connections that have a session, and return how many were closed.
 
         Their clients reconnect, to this server or another.
         """
-        attached = list(self._replica.attached.values())
+        attached = list(self._replica.by_session.values())
         chosen = random.sample(attached, round(len(attached) * percentage / 100))
         for conversation in chosen:
             conversation.end(None)
@@ -359,7 +359,7 @@ def _connection(connection: Connection, time_ms: int, handshake_timeout_ms: int)
     """Return a connection's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
     conversation = connection.conversation
     host, port = conversation.peer
-    is_idle = conversation.state in (ConversationState.GREETING, ConversationState.ENDED)
+    is_idle = conversation.state in (ConversationState.HANDSHAKE, ConversationState.ENDED)
     return ConnectionFigures(
         host=host,
         port=port,

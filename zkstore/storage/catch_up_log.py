@@ -43,10 +43,10 @@ class CatchUpLog:
             return None
         try:
             segment_end = self._log.end_at_or_before(zxid)
-            renewed = self._log.renewed
+            renewed = self._log.rewritten
             return (
                 None
-                if segment_end is not None and renewed is not None and renewed.holds(segment_end.zxid)
+                if segment_end is not None and renewed is not None and renewed.contains(segment_end.zxid)
                 else segment_end
             )
         except DamageError as error:

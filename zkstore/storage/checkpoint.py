@@ -100,7 +100,7 @@ class Checkpoint:
         """Open the environment and begin a write batch."""
         assert self._env is None, "a checkpoint is already in progress"
         failpoints.hit("checkpoint.begin")
-        self.go_back()
+        self.roll_back()
         self._open(self.path)
         self._cost = _BatchMemory(self._leaf_bytes())
 
@@ -163,7 +163,7 @@ class Checkpoint:
 
         self._run_step(write)
 
-    def put_for_good(self, znodes: Sequence[tuple[bytes, bytes]]) -> None:
+    def put_incoming(self, znodes: Sequence[tuple[bytes, bytes]]) -> None:
         """Write znodes of a tree that is being received in full, and commit from time to time.
 
         The image is not valid until its mark is written, so partial commits are safe, and little has to be kept in
@@ -218,7 +218,7 @@ class Checkpoint:
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
                 with PageFile(self._file) as pages:
-                    way_back.note(self.path, pages.way_back())
+                    way_back.note(self.path, pages.next_undo_record())
             self._batch.commit()
 
         self._run_step(commit)
@@ -233,7 +233,7 @@ class Checkpoint:
             self._batch.abort()
             self._close()
 
-    def go_back(self) -> None:
+    def roll_back(self) -> None:
         """Roll back the last batch if it may not have reached the disk completely. Raises StorageError."""
         shutil.rmtree(self._copy, ignore_errors=True)
         if way_back.noted(self.path) is not None:
@@ -326,7 +326,7 @@ class Checkpoint:
 
     def _apply_undo(self) -> None:
         with PageFile(self._file) as pages:
-            taken_back, page_bytes = pages.taken_back, pages.page_bytes
+            taken_back, page_bytes = pages.active_undo, pages.page_bytes
         if taken_back is not None:
             with translating(self._file), self._file.open("r+b", buffering=0) as file:
                 os.pwrite(file.fileno(), taken_back.head, taken_back.page * page_bytes)

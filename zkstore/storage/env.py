@@ -146,7 +146,7 @@ class Environment:
 
         `change` may run more than once. Raises DiskFullError, StorageError and whatever `change` raises.
         """
-        self.refuse_distrusted()
+        self.check_writable()
         with self._write_lock:
             while True:
                 try:
@@ -162,12 +162,12 @@ class Environment:
                 except lmdb.Error as error:
                     raise translated(error, self.path) from error
 
-    def distrust(self) -> None:
+    def disable_writes(self) -> None:
         """Reject all further writes, because the state on disk is unknown."""
         self._is_trusted = False
 
     @property
-    def is_trusted(self) -> bool:
+    def allows_writes(self) -> bool:
         """Whether the state on disk is known, so that writes are allowed."""
         return self._is_trusted
 
@@ -260,14 +260,14 @@ class Environment:
         with self._env.begin(write=True) as batch:  # One batch, so that a crash leaves all of them or none.
             return {name: self._env.open_db(name, txn=batch) for name in names}
 
-    def refuse_distrusted(self) -> None:
+    def check_writable(self) -> None:
         """Raise StorageError if an earlier write failed, or if the file has been deleted."""
         if not self._is_trusted:
             raise StorageError(
                 "writes are disabled because the disk failed", where=self.path, advice="Start the server again"
             )
         if self._descriptor >= 0 and os.fstat(self._descriptor).st_nlink == 0:
-            self.distrust()
+            self.disable_writes()
             raise StorageError(
                 "the file was removed while it was in use, so nothing that is written would be kept",
                 where=self.path / "data.mdb",

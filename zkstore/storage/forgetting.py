@@ -73,7 +73,7 @@ def forget(
 
     Returns None and changes nothing if the checkpoint is too old for the request's zxid or for `past_zxid`. In that
     case, write another checkpoint and try again. Raises DamageError, DiskFullError and StorageError. It also raises
-    StorageError soon after `may_go_on` returns False.
+    StorageError soon after `may_continue` returns False.
     """
     log, directory = store.log, store.directory
     mark = store.checkpoint.mark()
@@ -96,7 +96,7 @@ def forget(
     return Forgotten(
         versions.as_of_zxid,
         versions.count or _erased_earlier(log, order),
-        versions.were_any,
+        versions.ever_existed,
         versions.scratches > 0 or not versions.count,
         [path.decode("utf-8", "replace") for path in versions.still_there],
         damaged + [str(path) for path in _copies(directory, order.wanted.path)],
@@ -131,7 +131,7 @@ def _erased_earlier(log: Log, order: ForgetOrder) -> int:
 
 
 class _CancelCheck:
-    """A callback for long loops. It raises StorageError once `may_go_on` returns False."""
+    """A callback for long loops. It raises StorageError once `may_continue` returns False."""
 
     def __init__(self, may_go_on: Callable[[], bool], where: Path) -> None:
         self._may_go_on = may_go_on
@@ -173,7 +173,7 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
                 advice="Start it, and name it by HOST:PORT",
             )
         if not is_member:
-            store.log.set_last_order(LastOrder(order_zxid, name, b""))
+            store.log.set_last_forget_request(LastOrder(order_zxid, name, b""))
         return done
     finally:
         store.close(note)
@@ -223,10 +223,10 @@ def _rewrite_log(
     def facts() -> dict[bytes, object]:
         """Return the metadata entries that the rewritten log gets."""
         found: dict[bytes, object] = {}
-        if change.renewed is not None:
-            after, before = change.renewed
-            if log.renewed is not None:
-                after, before = min(after, log.renewed.after_zxid), max(before, log.renewed.before_zxid)
+        if change.rewritten is not None:
+            after, before = change.rewritten
+            if log.rewritten is not None:
+                after, before = min(after, log.rewritten.after_zxid), max(before, log.rewritten.before_zxid)
             found[b"renewed"] = Renewed(after, before)
         if versions.count:
             path = order.wanted.path.decode("utf-8", "replace")
@@ -236,15 +236,15 @@ def _rewrite_log(
             found[b"forgotten"] = [*log.forgotten, note][-_RECORDS_MAX:]
         return found
 
-    log.renew(changed, facts)
+    log.rewrite(changed, facts)
 
 
 def _rewrite_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], None]) -> list[str]:
     """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
-    draft, renewed = store.snapshots.path / DRAFT, store.log.renewed
+    draft, renewed = store.snapshots.path / DRAFT, store.log.rewritten
     for snapshot in store.snapshots.all():
-        is_renewed = renewed is not None and renewed.holds(snapshot.zxid)
+        is_renewed = renewed is not None and renewed.contains(snapshot.zxid)
         try:
             snapshots.check(snapshot)
             crc = store.log.crc_at(snapshot.zxid) if is_renewed else None

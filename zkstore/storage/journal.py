@@ -87,7 +87,7 @@ class Journal:
         self._is_in_doubt = False
 
     @property
-    def is_doubtful(self) -> bool:
+    def is_in_doubt(self) -> bool:
         """Whether the last write failed, but its record may be on disk anyway."""
         return self._is_in_doubt
 

@@ -94,12 +94,12 @@ class Log:
         self._table = SegmentTable(self._env, self.path)
         self.start = self.stored_start()
         renewed = self._get(b"renewed")
-        self.renewed = None if renewed is None else Renewed(*renewed)
-        self.awaiting: list[Segment] = []
+        self.rewritten = None if renewed is None else Renewed(*renewed)
+        self.unflushed: list[Segment] = []
         self.end = self._table.end
-        self.awaiting = [] if format_version is None else self._read_unflushed()
-        if self.awaiting:
-            self.end = SegmentEnd(self.awaiting[-1].last_zxid, self.awaiting[-1].crc)
+        self.unflushed = [] if format_version is None else self._read_unflushed()
+        if self.unflushed:
+            self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         if read_only:
             return
         failpoints.hit("log.open.found")
@@ -121,7 +121,7 @@ class Log:
     def close(self) -> None:
         """Flush the journal to the table, and close the files. Raises StorageError if the flush fails."""
         try:
-            if not self._read_only and self._env.is_trusted:
+            if not self._read_only and self._env.allows_writes:
                 failpoints.hit("log.close.before")
                 self._end_generation(is_closing=True)
         finally:
@@ -167,7 +167,7 @@ class Log:
             journal_ = self._writable_journal
             if journal_.has_room(size):
                 self._write_ahead(journal_, segments)
-                self.awaiting.extend(segments)
+                self.unflushed.extend(segments)
             else:
                 self._flush(segments)
             self.end = SegmentEnd(end_zxid, end_crc)
@@ -188,7 +188,7 @@ class Log:
 
     def last(self) -> Segment | None:
         """Return the newest segment, verified, or None if the log is empty."""
-        awaiting = self.awaiting
+        awaiting = self.unflushed
         return awaiting[-1] if awaiting else self._table.last()
 
     def read_some(self, after_zxid: int, bytes_max: int) -> list[Segment]:
@@ -257,7 +257,7 @@ class Log:
         self._table.restart(start)
         self.start = self.end = start
 
-    def renew(self, change: Callable[[Segment], Segment], facts: Callable[[], dict[bytes, Any]]) -> None:
+    def rewrite(self, change: Callable[[Segment], Segment], facts: Callable[[], dict[bytes, Any]]) -> None:
         """Rewrite the whole log atomically, replacing each segment by `change(segment)`, oldest first.
 
         `facts` is called after the last segment, and returns the metadata to update. The chain must end as it did
@@ -266,17 +266,17 @@ class Log:
         """
         draft = LogDraft(self.path / DRAFT, self._table, self.start, change)
         try:
-            while draft.follow() > SLICE_BYTES:
+            while draft.catch_up() > SLICE_BYTES:
                 pass
             with self._journal_lock:
                 self._flush()
-                with self._env.writing_held():
-                    draft.follow()
+                with self._env.write_lock():
+                    draft.catch_up()
                     changed = facts()
                     draft.finish(self._env, changed)
                     draft.close()
-                    self._env.exchange(draft.file)
-                self.renewed = Renewed(*changed[b"renewed"]) if changed.get(b"renewed") else self.renewed
+                    self._env.swap_file(draft.file)
+                self.rewritten = Renewed(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
                 with translating(self._writable_journal.path):
                     self._writable_journal.wipe()
         finally:
@@ -285,7 +285,7 @@ class Log:
 
     def used_bytes(self) -> int:
         """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
-        return self._table.used_bytes() + sum(len(segment.data) for segment in self.awaiting)
+        return self._table.used_bytes() + sum(len(segment.data) for segment in self.unflushed)
 
     # --- metadata: msgpack values in the table "meta"; each is durable when its setter returns ----
 
@@ -322,22 +322,22 @@ class Log:
         self._put({b"ensemble_id": ensemble_id})
 
     @property
-    def given_up(self) -> tuple[int, int]:
+    def discarded_zxids(self) -> tuple[int, int]:
         """The open range of zxids that clients may have seen in a history that a restore discarded, or zeros."""
         after, before = self._get(b"given_up") or (0, 0)
         return after, before
 
-    def set_given_up(self, after_zxid: int, before_zxid: int) -> None:
+    def set_discarded_zxids(self, after_zxid: int, before_zxid: int) -> None:
         """Record that this log continues from a backup; see `discarded_zxids`."""
         self._put({b"given_up": (after_zxid, before_zxid)})
 
     @property
-    def succession(self) -> Sequence[Any] | None:
+    def takeover_state(self) -> Sequence[Any] | None:
         """The state of a takeover, as plain values that only `zkstore.takeover` interprets, or None."""
         value: Sequence[Any] | None = self._get(b"succession")
         return value
 
-    def set_succession(self, note: Sequence[Any] | None) -> None:
+    def set_takeover_state(self, note: Sequence[Any] | None) -> None:
         """Store the state of a takeover. It may be anything that msgpack can encode."""
         self._put({b"succession": note})
 
@@ -349,30 +349,30 @@ class Log:
         epoch, renewed = epoch_of(first_zxid), Renewed(0, first_zxid)
         facts = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
         self._put({**facts, b"renewed": renewed})
-        self.renewed = renewed
+        self.rewritten = renewed
 
     @property
-    def overruled_lines(self) -> int:
+    def overridden_members_crc(self) -> int:
         """The `Membership.members_crc` of the configured server lines that dynamic reconfiguration overrides, or 0."""
         value: int | None = self._get(b"overruled_lines")
         return value or 0
 
-    def set_overruled_lines(self, members_crc: int) -> None:
+    def set_overridden_members_crc(self, members_crc: int) -> None:
         """Record that the configured server lines with this CRC no longer apply."""
-        if self.overruled_lines != members_crc:
+        if self.overridden_members_crc != members_crc:
             self._put({b"overruled_lines": members_crc})
 
     @property
-    def settled_epoch(self) -> int:
+    def committed_epoch(self) -> int:
         """The epoch in which every txn in this log, including future ones, is known to be committed, or 0.
 
         This applies to a standalone server, and to an observer of an Apache leader whose ensemble is in sync.
         """
         return self._get(b"settled_epoch") or 0
 
-    def set_settled_epoch(self, epoch: int) -> None:
+    def set_committed_epoch(self, epoch: int) -> None:
         """Record that all txns of this epoch's leader are committed; see `committed_epoch`."""
-        if self.settled_epoch != epoch:
+        if self.committed_epoch != epoch:
             self._put({b"settled_epoch": epoch})
 
     def set_budget(self, history_bytes_max: int) -> None:
@@ -386,11 +386,11 @@ class Log:
         return [ForgottenNote(*fields) for fields in self._get(b"forgotten") or ()]
 
     @property
-    def last_order(self) -> LastOrder:
+    def last_forget_request(self) -> LastOrder:
         """The newest forget request that this server has completed."""
         return LastOrder(*self._get(b"last_order") or (0, "", b""))
 
-    def set_last_order(self, order: LastOrder) -> None:
+    def set_last_forget_request(self, order: LastOrder) -> None:
         """Record that this forget request, and all earlier ones, are complete."""
         self._put({b"last_order": order})
 
@@ -433,15 +433,15 @@ class Log:
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
         """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
         key = self._generation.current.key
-        self._env.refuse_distrusted()
+        self._env.check_writable()
         try:
             journal_.write(key, b"".join([envelope.wrap(segment, key) for segment in segments]))
         except OSError as error:
             failpoints.hit("log.append.after_failure")
             failure = translated(error, journal_.path)
             if not isinstance(failure, DiskFullError):
-                self._env.distrust()
-            elif journal_.is_doubtful:
+                self._env.disable_writes()
+            elif journal_.is_in_doubt:
                 self._invalidate_failed_append()
             raise failure from error
 
@@ -453,7 +453,7 @@ class Log:
         try:
             self._end_generation()
         except DiskFullError as error:
-            self._env.distrust()
+            self._env.disable_writes()
             raise StorageError(f"what is on disk is unknown: {error}") from error
 
     def _flush(self, more: Sequence[Segment] = ()) -> None:
@@ -461,10 +461,10 @@ class Log:
 
         Raises DiskFullError, which changes nothing, and StorageError.
         """
-        segments = [*self.awaiting, *more]
+        segments = [*self.unflushed, *more]
         if segments:
             self._table.put(segments, self._generation.current.key)
-            self.awaiting = []  # Use a new list, so that a thread that still reads the old one misses nothing.
+            self.unflushed = []  # Use a new list, so that a thread that still reads the old one misses nothing.
         self._writable_journal.rewind()
 
     def _end_generation(self, *, is_closing: bool = False) -> None:
@@ -485,7 +485,7 @@ class Log:
             except DiskFullError:
                 raise
             except StorageError:
-                self._env.distrust()
+                self._env.disable_writes()
                 raise
             self._must_end_generation = False
 
@@ -495,7 +495,7 @@ class Log:
         is_over = False
         while not is_over:
             is_over = True
-            awaiting = self.awaiting
+            awaiting = self.unflushed
             for segment in chain(self._table.read(after_zxid, slice_bytes), awaiting):
                 if previous is not None and segment.last_zxid <= previous.zxid:
                     continue

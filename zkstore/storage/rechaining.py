@@ -41,7 +41,7 @@ class Renewed(NamedTuple):
     after_zxid: int
     before_zxid: int
 
-    def holds(self, zxid: int) -> bool:
+    def contains(self, zxid: int) -> bool:
         """Return whether the CRC of a segment that ends at `zxid` has changed."""
         return self.after_zxid < zxid < self.before_zxid
 
@@ -51,9 +51,9 @@ def follow(versions: PastVersions, segments: Iterable[Segment]) -> PastVersions:
     for segment in segments:
         if segment.first_zxid > versions.as_of_zxid:
             break
-        if versions.wanted.may_stand_in(segment.data):
+        if versions.wanted.may_occur_in(segment.data):
             for zxid, txn in enumerate(segments_.txns(segment), segment.first_zxid):
-                versions.follow(zxid, txn)
+                versions.scan(zxid, txn)
     versions.finish()
     return versions
 
@@ -66,14 +66,14 @@ class Rechaining:
     """
 
     def __init__(self, versions: PastVersions, joint: SegmentEnd) -> None:
-        self.renewed: Renewed | None = None
+        self.rewritten: Renewed | None = None
         self._versions = versions
         self._joint = joint
         self._safe_digest = (0, Tree.new().digest)  # the last digest that reveals no erased data
         self._prev_crc: int | None = None  # the previous segment's CRC, if it has changed
 
     def __call__(self, segment: Segment) -> Segment:
-        is_digest_affected = self._versions.were_there(segment.digest_zxid)
+        is_digest_affected = self._versions.present_at(segment.digest_zxid)
         if segment.first_zxid > self._joint.zxid:
             if is_digest_affected:
                 raise StorageError("the log's newest digests still cover the data to be erased; try again")
@@ -83,8 +83,8 @@ class Rechaining:
         changed = self._erase(segment)
         if changed is segment and not is_digest_affected and self._prev_crc is None:
             return segment
-        if self.renewed is None:
-            self.renewed = Renewed(segment.prev_zxid, self._joint.zxid)
+        if self.rewritten is None:
+            self.rewritten = Renewed(segment.prev_zxid, self._joint.zxid)
         digest_zxid, digest = self._safe_digest
         prev_crc = segment.prev_crc if self._prev_crc is None else self._prev_crc
         changed = segments_.relink(changed, digest_zxid=digest_zxid, digest=digest, prev_crc=prev_crc)
@@ -95,7 +95,7 @@ class Rechaining:
 
     def _erase(self, segment: Segment) -> Segment:
         """Return the segment without the erased versions. The caller still has to relink it."""
-        if not self._versions.wanted.may_stand_in(segment.data):
+        if not self._versions.wanted.may_occur_in(segment.data):
             return segment
         txns = segments_.txns(segment)
         left = [self._versions.forget(zxid, txn) for zxid, txn in enumerate(txns, segment.first_zxid)]

@@ -40,13 +40,13 @@ class LogEnvironment(Environment):
     """The log's environment, whose file can be replaced while other threads read and write."""
 
     @contextmanager
-    def writing_held(self) -> Iterator[None]:
+    def write_lock(self) -> Iterator[None]:
         """Block other writers for the duration of the block. Readers are not affected."""
-        self.refuse_distrusted()
+        self.check_writable()
         with self._write_lock:
             yield
 
-    def exchange(self, file: Path) -> None:
+    def swap_file(self, file: Path) -> None:
         """Replace this environment's file by `file`, which must be closed. The caller must hold `write_lock`.
 
         Raises StorageError. If the swap had already begun, the environment rejects all further writes.
@@ -64,7 +64,7 @@ class LogEnvironment(Environment):
                 sync_directory(self.path)
                 opened = Environment(self.path, _LOG_DATABASES, map_bytes=map_bytes, shared=True, readahead=False)
             except BaseException:
-                self.distrust()
+                self.disable_writes()
                 raise
             self._env, self.databases = opened._env, opened.databases
             os.close(opened._descriptor)
@@ -88,7 +88,7 @@ class LogDraft:
         """The new file."""
         return self._env.path / "data.mdb"
 
-    def follow(self) -> int:
+    def catch_up(self) -> int:
         """Copy the segments that were appended since the last call, and return their size in bytes.
 
         Raises StorageError if the source has been truncated since then.

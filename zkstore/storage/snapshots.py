@@ -56,7 +56,7 @@ class Snapshots:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.haste = Haste()
+        self.urgency = Haste()
 
     def all(self) -> list[Snapshot]:
         """Return all snapshots, oldest first."""
@@ -85,7 +85,7 @@ class Snapshots:
             with translating(self.path):
                 failpoints.hit("snapshot.take.before")
                 make_directory(draft)
-                checksum = checkpoint.copy_to(draft / "data.mdb", self.haste)
+                checksum = checkpoint.copy_to(draft / "data.mdb", self.urgency)
                 failpoints.hit("snapshot.take.before_checksum")
                 replace_file(draft / "checksum", b"%08x\n" % checksum)
                 failpoints.hit("snapshot.take.before_rename")

@@ -187,7 +187,7 @@ class Store:
 
     def _recover(self, committed_only: bool, loaded: tuple[Tree, Mark] | None) -> Recovered:
         self._clean_up_incoming()
-        self.checkpoint.go_back()
+        self.checkpoint.roll_back()
         note, unreadable = recovery.read_stop_note(self.directory)
         newest = self.log.last()
         committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if note is None else note.zxid)
@@ -268,7 +268,7 @@ class Store:
         """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
         crc = self.log.crc_at(zxid)
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
-        self.checkpoint.finish(Mark(zxid, digest, crc), sessions, counts, self.snapshots.haste)
+        self.checkpoint.finish(Mark(zxid, digest, crc), sessions, counts, self.snapshots.urgency)
         self._checkpoint_zxid = zxid
 
     def abandon_checkpoint(self) -> None:
@@ -281,7 +281,7 @@ class Store:
             return None
         return self.snapshots.take(self.checkpoint, self._checkpoint_zxid)
 
-    def keep_base(self) -> None:
+    def snapshot_installed_tree(self) -> None:
         """Take a snapshot if the checkpoint is still the installed tree at which the log starts.
 
         Without that snapshot, the history after it would be unreadable once the checkpoint advances. Raises
@@ -304,7 +304,7 @@ class Store:
         incoming.begin()
         return incoming
 
-    def expect(self, tree: Tree | None) -> None:
+    def expect_incoming(self, tree: Tree | None) -> None:
         """Provide the incoming tree in memory, so that it need not be read back from disk. None withdraws it.
 
         The tree must not change before it is installed.
@@ -392,7 +392,7 @@ class Store:
             checkpoint_zxid=self._checkpoint_zxid,
         )
 
-    def go_over(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:
+    def set_version(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:
         """Record the version of zkstore's formats that the directory may contain. Older releases then reject it.
 
         `overflowed_zxid` is the newest txn that overflowed a sequence counter. While the history contains such an
@@ -457,7 +457,7 @@ class HistoryGauge:
         self._store = store
         self._oldest: tuple[int, int | None] = (-1, None)
 
-    def look(self) -> HistoryExtent:
+    def measure(self) -> HistoryExtent:
         """Return the current size and age of the history."""
         history = self._store.history()
         start_zxid = history.log_start_zxid

@@ -41,7 +41,7 @@ class SuccessionNote(NamedTuple):
 
 def read_note(store: Store) -> SuccessionNote | None:
     """Return the takeover record, or None if there was no takeover or it was aborted."""
-    fields = store.log.succession
+    fields = store.log.takeover_state
     if fields is None:
         return None
     founding, has_succeeded, order = fields

@@ -81,11 +81,11 @@ class TakeoverParticipant:
     ) -> None:
         """`make_tls` returns the TLS context for calling other new servers, or None. It may raise ConfigError."""
         record = foundings.read_note(store)
-        self.succession = Succession()
+        self.state = Succession()
         if record is not None:
-            self.succession = Succession(record.founding, has_succeeded=record.has_succeeded, order=record.order)
+            self.state = Succession(record.founding, has_succeeded=record.has_succeeded, order=record.order)
         self._leader = ""
-        self.goes_on: Callable[[], None] = lambda: None
+        self.wake: Callable[[], None] = lambda: None
         self._own = ensemble.successor or ensemble
         self._silence_ms = member.peer.settings.sync_ms
         self._replica = member.replica
@@ -104,32 +104,32 @@ class TakeoverParticipant:
 
     # --- events of the leader's link: see `apache_peers.TakeoverHooks` --------------------------------
 
-    def led(self, leader: str, epoch: int) -> None:
+    def on_synced(self, leader: str, epoch: int) -> None:
         self._leader = leader
-        self.succession.led(epoch)
+        self.state.led(epoch)
 
     def keeps_zxid(self, epoch: int) -> int:
-        return self.succession.keeps_zxid(epoch)
+        return self.state.keeps_zxid(epoch)
 
-    def heed(self, interpreter: Interpreter) -> None:
-        state = self.succession
+    def on_progress(self, interpreter: Interpreter) -> None:
+        state = self.state
         self._interpreter = interpreter
         stage = state.stage
         if stage is SuccessionStage.FOLLOWING:
             interpreter.is_exact = False
             return
         interpreter.is_exact = True
-        if state.asks and not self._has_sent_barrier:
+        if state.needs_barrier and not self._has_sent_barrier:
             self._has_sent_barrier = True
-            interpreter.ask_barrier()
-        if state.asks and interpreter.has_passed:
+            interpreter.send_barrier()
+        if state.needs_barrier and interpreter.has_passed_barrier:
             assert interpreter.barrier_zxid is not None, "a passed barrier has a zxid"
             state.passed(interpreter.barrier_zxid)
         state.committed(interpreter.committed_zxid)
 
-    def lost(self) -> None:
+    def on_link_lost(self) -> None:
         self._interpreter = None
-        self.succession.lost()
+        self.state.lost()
 
     @property
     def _epoch(self) -> int:
@@ -154,7 +154,7 @@ class TakeoverParticipant:
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             reason = f"{verb!r:.40} is not a request that this server understands ({error})"
         if self._interpreter is not None:  # Set this before the command learns that this server is prepared.
-            self._interpreter.is_exact = self.succession.stage is not SuccessionStage.FOLLOWING
+            self._interpreter.is_exact = self.state.stage is not SuccessionStage.FOLLOWING
         return {**self.report(), **({"reason": reason} if reason else {})}
 
     def _is_authorised(self, message: Mapping[str, Any], address: str) -> bool:
@@ -165,14 +165,14 @@ class TakeoverParticipant:
         return False
 
     def _execute(self, verb: SuccessionVerb, message: Mapping[str, Any]) -> str:
-        state, now_ms = self.succession, monotonic_ms()
+        state, now_ms = self.state, monotonic_ms()
         self._arm_error = ""
         if verb is SuccessionVerb.PREPARE:
             self._has_sent_barrier = False
             return state.prepare(SuccessionOrder.of(message["order"]), self._epoch, now_ms)
         name = str(message["name"])
         if verb is SuccessionVerb.ASK:
-            return state.ask(name, now_ms)
+            return state.start_barrier(name, now_ms)
         if verb is SuccessionVerb.ARM:
             self._to_arm = name, int(message["after_zxid"])
             return ""
@@ -180,7 +180,7 @@ class TakeoverParticipant:
 
     def report(self) -> Mapping[str, Any]:
         """Return the fields of a `coordinator.ParticipantReport`, plus those that `zkstore takeover plan` needs."""
-        state, tree = self.succession, self._replica.tree
+        state, tree = self.state, self._replica.tree
         config = tree.records.get(CONFIG)
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
         return {
@@ -201,7 +201,7 @@ class TakeoverParticipant:
             "sessions": len(tree.sessions),
             "znodes": len(tree.records),
             "free_bytes": shutil.disk_usage(self._store.directory.root).free,
-            "sees": state.answering,
+            "sees": state.reachable_count,
             "old_servers": sorted(host_and_port(*place) for place in self.seen),
         }
 
@@ -209,7 +209,7 @@ class TakeoverParticipant:
 
     async def run(self) -> None:
         """Return once the takeover has succeeded on this server, and that is on disk. Raises StorageError."""
-        state = self.succession
+        state = self.state
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._probe_held)
             nursery.start_soon(self._resolve_doubt)
@@ -217,15 +217,15 @@ class TakeoverParticipant:
                 await trio.sleep(_IDLE_POLL_S if state.stage is SuccessionStage.FOLLOWING else _BUSY_POLL_S)
                 await self._update_record()
                 self._hold_new_connections()
-                if state.asks and not self._has_sent_barrier:
-                    self._dispatch(self.goes_on)
+                if state.needs_barrier and not self._has_sent_barrier:
+                    self._dispatch(self.wake)
             nursery.cancel_scope.cancel()
         assert state.founding is not None and state.order is not None, "a server that succeeds was armed"
         await self._write(SuccessionNote(state.founding, True, state.order))
 
     async def _update_record(self) -> None:
         """Store the takeover record before this server becomes ARMED, and remove it if the takeover is aborted."""
-        state = self.succession
+        state = self.state
         state.tick(monotonic_ms())
         if self._to_arm is not None and state.order is not None:
             (name, after_zxid), self._to_arm = self._to_arm, None
@@ -236,19 +236,19 @@ class TakeoverParticipant:
 
     def _hold_new_connections(self) -> None:
         """Make new connections wait from ARMED on, because the old voters' clients arrive during the switch."""
-        is_parting = self.succession.stage in (SuccessionStage.ARMED, SuccessionStage.SUCCEEDED)
+        is_parting = self.state.stage in (SuccessionStage.ARMED, SuccessionStage.SUCCEEDED)
         if is_parting != self._is_parting:
             self._is_parting = is_parting
-            self._dispatch(partial(self._replica.part, is_parting))
+            self._dispatch(partial(self._replica.set_switching, is_parting))
 
     async def _write(self, record: SuccessionNote | None) -> None:
-        await trio.to_thread.run_sync(self._store.log.set_succession, record)
+        await trio.to_thread.run_sync(self._store.log.set_takeover_state, record)
         self._is_recorded = record is not None
 
     async def _probe_held(self) -> None:
         """Keep dialling the held voters, to detect when they die."""
         while True:
-            places = self.succession.to_watch if not self.succession.is_doubtful(monotonic_ms()) else ()
+            places = self.state.to_watch if not self.state.is_doubtful(monotonic_ms()) else ()
             async with trio.open_nursery() as nursery:
                 for place in places:
                     nursery.start_soon(self._probe, place)
@@ -256,22 +256,22 @@ class TakeoverParticipant:
 
     async def _probe(self, place: Place) -> None:
         host, port = place
-        are_stopped = self.succession.are_held_stopped
+        are_stopped = self.state.are_held_stopped
         with trio.move_on_after(_PROBE_TIMEOUT_S):
             try:
                 stream = await trio.open_tcp_stream(numbered(host), port)
             except (OSError, ValueError) as error:  # The request may contain an invalid host name.
                 if are_stopped and _is_refusal(error):
-                    self.succession.refused(place, monotonic_ms())
+                    self.state.refused(place, monotonic_ms())
             else:
-                self.succession.answered(place)
+                self.state.accepted(place)
                 await trio.aclose_forcefully(stream)
 
     async def _resolve_doubt(self) -> None:
         """Find out how the takeover ended, if this server is in doubt."""
         while True:
             await trio.sleep(_RESOLVE_INTERVAL_S)
-            state = self.succession
+            state = self.state
             if not state.is_doubtful(monotonic_ms()) or state.order is None:
                 continue
             if self._replica.role.is_serving:
@@ -284,11 +284,11 @@ class TakeoverParticipant:
         with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
             report = await succession_call.call(*place, {"verb": succession_call.STATUS}, self._make_tls())
             if report.get("stage") == SuccessionStage.SUCCEEDED.value:
-                self.succession.succeed(str(report.get("name")))
+                self.state.succeed(str(report.get("name")))
 
-    async def watch_old(self) -> None:
+    async def watch_old_servers(self) -> None:
         """Log an error for each Apache server that comes back. Two of them could form a quorum: a split brain."""
-        order = self.succession.order
+        order = self.state.order
         while order is not None:
             await trio.sleep(_WATCH_EVERY_S)
             for place in (*order.held, *order.left):
@@ -307,15 +307,15 @@ class TakeoverParticipant:
 
     def commit_rest(self) -> None:
         """Commit all txns up to the end of the old history, while their clients can still get the replies."""
-        assert self.succession.founding is not None, "after a takeover the end of the old history is known"
-        self._replica.commit_to(self.succession.founding.after_zxid)
+        assert self.state.founding is not None, "after a takeover the end of the old history is known"
+        self._replica.commit_to(self.state.founding.after_zxid)
 
-    async def begin_own(self) -> None:
+    async def start_new_ensemble(self) -> None:
         """Start the new ensemble in the tree and the log. The server must have no role, and an idle disk.
 
         Raises StorageError.
         """
-        founding = self.succession.founding
+        founding = self.state.founding
         assert founding is not None, "after a takeover the end of the old history is known"
         tree = self._replica.tree
         crc = self._store.log.crc_at(founding.after_zxid)

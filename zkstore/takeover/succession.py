@@ -127,7 +127,7 @@ class Succession:
         if founding is not None:
             self.stage = SuccessionStage.SUCCEEDED if has_succeeded else SuccessionStage.ARMED
         self.order = order
-        self.asks = False
+        self.needs_barrier = False
         self.barrier_zxid = 0
         self.founding = founding
         self.reason = ""
@@ -150,13 +150,13 @@ class Succession:
         self._hold_ends_ms = now_ms + order.hold_ms
         return ""
 
-    def ask(self, name: str, now_ms: int) -> str:
+    def start_barrier(self, name: str, now_ms: int) -> str:
         """Start the barrier, now that all held voters are stopped.
 
         Earlier refused connections no longer count, because such a voter may have been restarted.
         """
         error = self._check_stage(name, SuccessionStage.PREPARED, now_ms)
-        self.asks = self.asks or not error
+        self.needs_barrier = self.needs_barrier or not error
         self._refusing.clear()
         return error
 
@@ -207,8 +207,8 @@ class Succession:
 
     def passed(self, zxid: int) -> None:
         """Record that the leader has replied to the barrier query, and that all txns up to `zxid` are on disk."""
-        if self.stage is SuccessionStage.PREPARED and self.asks:
-            self.asks = False
+        if self.stage is SuccessionStage.PREPARED and self.needs_barrier:
+            self.needs_barrier = False
             self.barrier_zxid = zxid
             self.stage = SuccessionStage.PASSED
 
@@ -227,7 +227,7 @@ class Succession:
     @property
     def are_held_stopped(self) -> bool:
         """Whether the command has reported them stopped. A voter that refused a connection earlier may be back."""
-        return self.asks or self.stage in (SuccessionStage.PASSED, SuccessionStage.ARMED)
+        return self.needs_barrier or self.stage in (SuccessionStage.PASSED, SuccessionStage.ARMED)
 
     @property
     def to_watch(self) -> tuple[Place, ...]:
@@ -239,11 +239,11 @@ class Succession:
         )
 
     @property
-    def answering(self) -> int:
+    def reachable_count(self) -> int:
         """The number of held voters that this server can reach, and whose death it would therefore detect."""
         return len(self._reachable)
 
-    def answered(self, place: Place) -> None:
+    def accepted(self, place: Place) -> None:
         """Record that a held voter accepted a connection, which a stopped process also does."""
         self._reachable.add(place)
         self._refusing.discard(place)
@@ -285,7 +285,7 @@ class Succession:
 
     def _begin(self, stage: SuccessionStage, reason: str = "") -> None:
         self.stage, self.reason = stage, reason
-        self.asks = False
+        self.needs_barrier = False
         self.barrier_zxid = 0
         self.founding = None
         self._reachable.clear()

@@ -75,7 +75,7 @@ class Vote(NamedTuple):
 class Join(NamedTuple):
     """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is a state from above.
 
-    `version` is the highest version that both sides speak. `wish` is the CRC-32 of the learner's locally configured
+    `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally configured
     members, or 0 if its local configuration does not apply.
     """
 
@@ -86,7 +86,7 @@ class Join(NamedTuple):
     promised_epoch: int
     config_version: int
     enrolment: int = ENROLLED
-    wish: int = 0
+    local_members_crc: int = 0
 
 
 class NewEpoch(NamedTuple):
@@ -214,7 +214,7 @@ class Ping(NamedTuple):
 class Pong(NamedTuple):
     """The learner's heartbeat reply.
 
-    `touched` lists the sessions that were active since the last Pong. `is_tight` means that the learner is at its
+    `touched` lists the sessions that were active since the last Pong. `is_at_memory_limit` means that the learner is at its
     memory limit.
     """
 
@@ -222,7 +222,7 @@ class Pong(NamedTuple):
     probe: int
     applied_zxid: int
     touched: tuple[int, ...]
-    is_tight: bool = False
+    is_at_memory_limit: bool = False
 
 
 class HandOver(NamedTuple):

@@ -64,13 +64,13 @@ class Core:
         committed_zxid: The commit point reported to the state machine. It is also on this server's disk.
         config: The committed configuration.
         pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
-        wanted: The members in the local configuration while that applies (see `local_config`), else None.
+        local_members: The members in the local configuration while that applies (see `local_config`), else None.
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
         leaving: The reason to end the current role after the current event, or None.
         first_choice: The server to vote for first in the next election.
         gone: The servers whose votes the next election need not wait for.
         znode_count: The size of the tree, set by the owner.
-        elders: The other servers that already belong to an ensemble, set by the owner.
+        established_peers: The other servers that already belong to an ensemble, set by the owner.
         abilities: The protocol versions of the other servers by id, set by the owner.
     """
 
@@ -91,13 +91,13 @@ class Core:
         self.known_committed = self.committed_zxid = state.committed_zxid
         self.config = config
         self.pending: tuple[int, Membership] | None = None
-        self.wanted = settings.wanted
+        self.local_members = settings.local_members
         self.given_up_zxid = -1
         self.config_changes = 0
         self.leaving: str | None = None
         self.first_choice: int | None = None
         self.gone: frozenset[int] = frozenset()
-        self.elders: Set[int] = frozenset()
+        self.established_peers: Set[int] = frozenset()
         self.abilities: Mapping[int, Ability] = {}
         self.is_stopped = False
         self.backlog_bytes = self.znode_count = 0
@@ -111,11 +111,11 @@ class Core:
         """Send a message on a link."""
         self.effects.append(_make_send((link, message)))
 
-    def hang_up(self, link: int, reason: str) -> None:
+    def close_link(self, link: int, reason: str) -> None:
         """Close a link."""
         self.effects.append(HangUp(link, reason))
 
-    def note(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Write a line to the server's diagnostic log."""
         self.effects.append(Note(text))
 
@@ -156,11 +156,11 @@ class Core:
 
         A standalone server makes no separate promise. Adopting the epoch also records it as promised.
         """
-        is_promised = epoch <= self.promised_epoch or self.settings.is_alone
+        is_promised = epoch <= self.promised_epoch or self.settings.is_standalone
         assert self.adopted_epoch <= epoch and is_promised, "an epoch is promised before it is adopted"
-        self._enqueue(Adopt(epoch, enrols, settles=self.settings.is_alone))
+        self._enqueue(Adopt(epoch, enrols, settles=self.settings.is_standalone))
 
-    def belong(self, ensemble_id: bytes) -> None:
+    def set_ensemble_id(self, ensemble_id: bytes) -> None:
         """Persist the id of the ensemble that this server belongs to."""
         self._enqueue(Belong(ensemble_id))
 
@@ -170,7 +170,7 @@ class Core:
         self._ends.append(segment.last_zxid)
         self._enqueue(_make_append((segment,)), self.end, len(segment.data))
 
-    def cut(self, point: Point) -> None:
+    def truncate(self, point: Point) -> None:
         """Truncate the log to the end of a segment."""
         self.end = point
         while self._ends and self._ends[-1] > point[0]:
@@ -225,7 +225,7 @@ class Core:
         elif isinstance(asked, Belong):
             self.ensemble_id = asked.ensemble_id
 
-    def lose(self, effect: DiskEffect) -> None:
+    def fail(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect failed, and discard it and all later ones."""
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
         was_appending = any(isinstance(effect, Append) for effect, _, _ in self._disk)
@@ -301,7 +301,7 @@ class Core:
         """Return whether the server votes in the committed or the pending configuration."""
         return server_id in self.config.voters or (self.pending is not None and server_id in self.pending[1].voters)
 
-    def weighs(self, server_id: int) -> bool:
+    def has_weight(self, server_id: int) -> bool:
         """Return whether the server's acknowledgement adds to a quorum. A server without weight cannot be elected."""
         return self.config.weight(server_id) > 0 or (self.pending is not None and self.pending[1].weight(server_id) > 0)
 
@@ -332,30 +332,32 @@ class Core:
         before, self.config = self.config, membership
         self.config_changes += 1
         clients_decide = self.settings.reconfig_enabled
-        if self.wanted and own_lines.are_settled(self.wanted, before, membership, clients_decide=clients_decide):
-            self.wanted = None
+        if self.local_members and own_lines.are_settled(
+            self.local_members, before, membership, clients_decide=clients_decide
+        ):
+            self.local_members = None
 
-    def found_at(self, addresses: tuple[PeerAddress, ...]) -> None:
+    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
         if not self.config.version:
             self.config = with_addresses(self.config, self.server_id, addresses)
         mine = self.config.by_id.get(self.server_id)
-        if self.wanted is None and mine is not None and not names_place(mine):
-            self.wanted = self.config  # Peers can now reach this server, so its line must be corrected.
-        if self.wanted is not None:
-            self.wanted = with_addresses(self.wanted, self.server_id, addresses)
-            if self.config.version and self.config.has_same_members(self.wanted):
-                self.wanted = None
+        if self.local_members is None and mine is not None and not names_place(mine):
+            self.local_members = self.config  # Peers can now reach this server, so its line must be corrected.
+        if self.local_members is not None:
+            self.local_members = with_addresses(self.local_members, self.server_id, addresses)
+            if self.config.version and self.config.has_same_members(self.local_members):
+                self.local_members = None
 
     def version_with(self, server_id: int) -> int:
         """Return the highest protocol version that both this server and the given one speak."""
         own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
         return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
 
-    def begin_anew(self, members: Membership) -> None:
+    def force_members(self, members: Membership) -> None:
         """Replace the committed configuration without consensus, because too many of its voters are gone."""
         gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
-        self.note(
+        self.log(
             f"this server continues without servers {gone}, which have no server.N line here and cannot be reached"
         )
         reached = self.config.ensemble_version
@@ -366,9 +368,9 @@ class Core:
             self.enrolment = FRESH
 
     @property
-    def wish(self) -> int:
+    def local_members_crc(self) -> int:
         """The CRC of the locally configured members, for a Join; 0 if there are none."""
-        return self.wanted.members_crc if self.wanted is not None else 0
+        return self.local_members.members_crc if self.local_members is not None else 0
 
     def epoch_of_log(self) -> int:
         """Return the epoch of the last segment on disk."""

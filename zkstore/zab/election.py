@@ -168,7 +168,7 @@ class Voting:
         self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
         self._count(now_ms)
 
-    def heard(self, vote: Vote, now_ms: int) -> str | None:
+    def receive_vote(self, vote: Vote, now_ms: int) -> str | None:
         """Process a vote. If it is invalid, return the reason for the diagnostic log."""
         if vote.sender == self.server_id:
             return "another server sends votes with this server's id; give each its own (myid)"
@@ -217,7 +217,7 @@ class Voting:
         self._vote = Candidate(epoch, 0, self.decision.leader)
         self._send_vote(self._voters | self._observers)
 
-    def futile(self) -> str | None:
+    def failure_reason(self) -> str | None:
         """Return why the elected leader can no longer establish itself, or None. Call this after `receive_vote`.
 
         If the leader or a supporter is looking in a later round, or has another leader, it has changed its vote.

@@ -48,7 +48,7 @@ _RETRY_MS: Final = 50
 class LearnerStatus(NamedTuple):
     """A leader's view of one learner.
 
-    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `wish` comes from
+    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc` comes from
     its Join, and `acks_ms` holds its acknowledgement latencies.
     """
 
@@ -59,7 +59,7 @@ class LearnerStatus(NamedTuple):
     acked_zxid: int
     silent_ms: int
     is_enrolled: bool = True
-    wish: int = 0
+    local_members_crc: int = 0
     acks_ms: Summary | None = None
 
 
@@ -70,7 +70,7 @@ class Peer:
     a tick. The state machine must start with the log after `DurableState.committed_zxid` already learned, because no
     effect reports those segments.
 
-    Outgoing links get negative numbers, counting down. Links passed to `accepted` need unique positive numbers.
+    Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
     """
 
     def __init__(
@@ -141,13 +141,13 @@ class Peer:
         self._core.abilities = abilities
 
     @property
-    def elders(self) -> Set[int]:
+    def established_peers(self) -> Set[int]:
         """The other servers that already belong to an ensemble, set by the owner. They prevent founding a new one."""
-        return self._core.elders
+        return self._core.established_peers
 
-    @elders.setter
-    def elders(self, elders: Set[int]) -> None:
-        self._core.elders = elders
+    @established_peers.setter
+    def established_peers(self, elders: Set[int]) -> None:
+        self._core.established_peers = elders
 
     @property
     def role(self) -> int:
@@ -159,9 +159,9 @@ class Peer:
         return FOLLOWING if self._core.is_voter(self.settings.server_id) else OBSERVING
 
     @property
-    def is_in_history(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether this server is catching up with a leader. Meanwhile `config` may be long out of date."""
-        return self._learner is not None and self._learner.is_in_history
+        return self._learner is not None and self._learner.is_catching_up
 
     @property
     def epoch(self) -> int:
@@ -222,24 +222,24 @@ class Peer:
         return self._core.pending[1] if self._core.pending else None
 
     @property
-    def demanded_version(self) -> int:
+    def required_version(self) -> int:
         """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
         return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
 
     @property
-    def wanted(self) -> Membership | None:
+    def local_members(self) -> Membership | None:
         """The members in the local configuration while that applies, else None."""
-        return self._core.wanted
+        return self._core.local_members
 
     @property
     def addresses(self) -> Addresses:
         """The addresses at which this server dials its peers."""
-        return own_lines.addresses(self.wanted, self.config, self.pending_config)
+        return own_lines.addresses(self.local_members, self.config, self.pending_config)
 
     @property
     def own_line(self) -> Member | None:
         """The `server.N` line that determines where this server listens, or None if it is not a member."""
-        return own_lines.line_of(self.settings.server_id, self.wanted, self.config)
+        return own_lines.line_of(self.settings.server_id, self.local_members, self.config)
 
     @property
     def can_propose(self) -> bool:
@@ -247,9 +247,9 @@ class Peer:
         return self._leader is not None and not self._core.is_stopped and self._leader.can_propose
 
     @property
-    def only_reads(self) -> bool:
+    def is_read_only(self) -> bool:
         """Whether this server leads but cannot propose, because its disk has no space to record the epoch."""
-        return self._leader is not None and self._leader.only_reads
+        return self._leader is not None and self._leader.is_read_only
 
     @property
     def in_flight_count(self) -> int:
@@ -293,10 +293,10 @@ class Peer:
                 handle.acked_zxid,
                 self.now_ms - handle.heard_ms,
                 handle.is_enrolled,
-                handle.join.wish if handle.join is not None else 0,
+                handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
             )
-            for handle in self._leader.handles()
+            for handle in self._leader.handlers()
         ]
 
     @property
@@ -335,35 +335,35 @@ class Peer:
         for link, (since_ms, _) in list(self._waiting.items()):
             if core.now_ms - since_ms >= self.settings.init_ms:
                 del self._waiting[link]
-                core.hang_up(link, f"server {self.settings.server_id} has no leader yet")
+                core.close_link(link, f"server {self.settings.server_id} has no leader yet")
         self._advance()
 
-    def found_at(self, addresses: tuple[PeerAddress, ...]) -> None:
+    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
-        self._core.found_at(addresses)
+        self._core.set_own_addresses(addresses)
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
         core = self._core
         # Between two roles the server does not reply, because its last vote is out of date.
         if core.is_stopped or not (self._is_electing or not self._is_looking):
             return
-        wrong = self._election.heard(vote, core.now_ms)
+        wrong = self._election.receive_vote(vote, core.now_ms)
         if wrong is not None:
-            core.note(wrong)
+            core.log(wrong)
         if not self._is_looking:
-            futile = self._election.futile()
+            futile = self._election.failure_reason()
             if futile is not None:
                 core.leave(futile)
         self._advance()
 
-    def dialled(self, link: int, server_id: int) -> None:
+    def on_dialled(self, link: int, server_id: int) -> None:
         """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
         if self._learner is not None and not self._core.is_stopped:
             self._learner.dialled(link, server_id)
             self._advance()
 
-    def accepted(self, link: int) -> None:
+    def on_accepted(self, link: int) -> None:
         """Report that another server has dialled this one."""
         core = self._core
         if core.is_stopped:
@@ -376,10 +376,10 @@ class Peer:
             # The learner may have finished its election first. Keep the link until we know whether we lead.
             self._waiting[link] = (core.now_ms, None)
         else:
-            core.hang_up(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
+            core.close_link(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
         self._advance()
 
-    def received(self, link: int, message: LinkMessage) -> None:
+    def on_message(self, link: int, message: LinkMessage) -> None:
         """Process a message from a link."""
         core = self._core
         if core.is_stopped:
@@ -394,27 +394,27 @@ class Peer:
                 self._waiting[link] = (since_ms, message)
             else:
                 del self._waiting[link]
-                core.hang_up(link, f"a learner sent {message!r:.60} before a leader was elected")
+                core.close_link(link, f"a learner sent {message!r:.60} before a leader was elected")
         self._advance()
 
-    def brought(self, link: int, slices: RowSlices) -> None:
+    def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Supply, from memory, all rows of the snapshot that has begun on the link."""
         if self._learner is not None and not self._core.is_stopped:
-            self._learner.brought(link, slices)
+            self._learner.on_snapshot_rows(link, slices)
             self._advance()
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         """Report that a link has broken, or that a `Dial` has failed."""
         if self._core.is_stopped:
             return
         self._waiting.pop(link, None)
         if self._learner is not None:
-            self._learner.broke(link)
+            self._learner.on_link_broken(link)
         elif self._leader is not None:
-            self._leader.broke(link)
+            self._leader.on_link_broken(link)
         self._advance()
 
-    def done(self, effect: DiskEffect) -> None:
+    def on_disk_done(self, effect: DiskEffect) -> None:
         """Report that the oldest outstanding disk effect is durable."""
         core = self._core
         if core.is_stopped:
@@ -426,29 +426,29 @@ class Peer:
             self._learner.done(effect)
         self._advance()
 
-    def failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
+    def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or ever will.
 
-        The role ends, and the server does not lead, follow or vote until `disk_ok`. The exception is a sole voter whose
+        The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter whose
         disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
         """
         core = self._core
         if core.is_stopped:
             return
-        core.lose(effect)
+        core.fail(effect)
         reason = f"the disk is full: {text}" if is_full else f"disk error: {text}"
-        if is_full and self._leader is not None and self._leader.takes_back(reason):
-            self._is_disk_ok = not self._leader.only_reads
+        if is_full and self._leader is not None and self._leader.discard_in_flight(reason):
+            self._is_disk_ok = not self._leader.is_read_only
             self._advance()
             return
         self._is_disk_ok = False
         if self._is_looking:
             self._is_electing = False
-            core.note(reason)
+            core.log(reason)
         core.leave(reason)
         self._advance()
 
-    def disk_ok(self) -> None:
+    def on_disk_ok(self) -> None:
         """Report that the disk accepts writes again."""
         core = self._core
         if core.is_stopped or self._is_disk_ok:
@@ -466,7 +466,7 @@ class Peer:
             self._leader.disk_ok()
         self._advance()
 
-    def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
+    def on_snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
         if self._leader is not None and not self._core.is_stopped:
             self._leader.snapshot_sent(link, zxid, crc)
@@ -566,16 +566,16 @@ class Peer:
         This happens at once if all addresses have changed. Otherwise the omitted voters must have been unreachable for
         `init_ms`.
         """
-        core, wanted = self._core, self._core.wanted
-        if self.is_in_history:
+        core, wanted = self._core, self._core.local_members
+        if self.is_catching_up:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
         if not own_lines.is_elsewhere(wanted, core.config):
             is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
-            if is_early or core.elders & (core.voters - wanted.by_id.keys()):
+            if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
                 return
-        core.begin_anew(wanted)
+        core.force_members(wanted)
         self._config_changes = core.config_changes
         self._election.configure(core.config)
         self._is_electing = False
@@ -611,12 +611,12 @@ class Peer:
         core = self._core
         self._is_electing = False
         waiting, self._waiting = self._waiting, {}
-        if self.settings.is_alone:
-            core.note("running standalone")
+        if self.settings.is_standalone:
+            core.log("running standalone")
             self._leader = Leader(core)
-            self._leader.begin_alone(self._standalone_epoch())
+            self._leader.begin_standalone(self._standalone_epoch())
         elif leader == self.settings.server_id:
-            core.note(f"this server was elected leader: {reason}")
+            core.log(f"this server was elected leader: {reason}")
             self._leader = Leader(core)
             self._leader.begin()
             for link, (_, join) in waiting.items():
@@ -624,7 +624,7 @@ class Peer:
                 if join is not None:
                     self._leader.received(link, join)
         else:
-            core.note(f"server {leader} was elected leader: {reason}")
+            core.log(f"server {leader} was elected leader: {reason}")
             # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
             dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.init_ms)
             self._learner = Learner(core, leader, self._next_link, dial_ms)
@@ -636,7 +636,7 @@ class Peer:
         """Refuse a learner, because this server follows another leader."""
         reason = f"server {self.settings.server_id} follows server {self.leader_id}"
         self._core.send(link, Refusal(REFUSAL, reason))
-        self._core.hang_up(link, reason)
+        self._core.close_link(link, reason)
 
     def _end_role(self, reason: str) -> None:
         core = self._core
@@ -646,7 +646,7 @@ class Peer:
         self._first_choice, core.first_choice = core.first_choice, None
         self._gone, core.gone = core.gone, frozenset()
         if self._leader is not None:
-            self._has_left_epoch_0 = self._has_left_epoch_0 or (self._leader.is_alone and not self._leader.epoch)
+            self._has_left_epoch_0 = self._has_left_epoch_0 or (self._leader.is_standalone and not self._leader.epoch)
             self._leader.end(reason)
         elif self._learner is not None:
             self._next_link = self._learner.next_link

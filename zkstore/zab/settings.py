@@ -23,7 +23,7 @@ class PeerSettings(NamedTuple):
 
     Attributes:
         server_id: This server's id.
-        is_alone: Whether the server is standalone. It then leads at once and never has learners.
+        is_standalone: Whether the server is standalone. It then leads at once and never has learners.
         fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
         tick_ms: The unit of the two limits.
         init_limit: The ticks that discovery may take.
@@ -34,7 +34,7 @@ class PeerSettings(NamedTuple):
         in_flight_bytes_max, in_flight_segments_max: The limits for proposals that are not yet committed and on the
             leader's disk. Beyond them, `Peer.can_propose` is False.
         election: The timing of elections.
-        wanted: The members in the local configuration if that applies (see `local_config`), else None. A leader
+        local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
             proposes them once a quorum has the same ones.
         reconfig_enabled: Whether clients may change the membership.
         ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
@@ -50,9 +50,9 @@ class PeerSettings(NamedTuple):
     window_bytes: int = limits.LEARNER_WINDOW_BYTES
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     in_flight_segments_max: int = limits.IN_FLIGHT_SEGMENTS_MAX
-    wanted: Membership | None = None
+    local_members: Membership | None = None
     reconfig_enabled: bool = False
-    is_alone: bool = False
+    is_standalone: bool = False
     ability: Ability = ABLE
     epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
     election: ElectionSettings = ElectionSettings()

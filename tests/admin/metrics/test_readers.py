@@ -40,7 +40,7 @@ def words(tmp_path: Path) -> Iterator[FourLetterWords]:
 
 
 def answer(words: FourLetterWords, word: bytes) -> str:
-    said = words.answer(word)
+    said = words.run(word)
     assert said is not None
     return said.decode()
 

@@ -99,7 +99,7 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
             client._session._expire("was given up", may_live=True)
             proxy.requests.clear()
             proxy.is_down = False
-            await until(lambda: registration._lookout is not None and Opcode.GET_DATA in proxy.requests)
+            await until(lambda: registration._watch is not None and Opcode.GET_DATA in proxy.requests)
             assert not registration.is_registered
             proxy._session = former
             await proxy.expire()

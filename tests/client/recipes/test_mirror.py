@@ -265,7 +265,7 @@ def test_a_closed_path_is_refused_as_a_read_is(address: str) -> None:
 @pytest.mark.parametrize("kind", ["stream", "persistent"], indirect=True)
 def test_a_cancelled_mirror_leaves_nothing_at_the_server(shared: Server, kind: str) -> None:
     def left() -> int:
-        return shared.run(lambda service: len(service.replica.mirrors.feeds) + service.replica.watches.watch_count)
+        return shared.run(lambda service: len(service.replica.mirrors.streams) + service.replica.watches.watch_count)
 
     async def main() -> None:
         async with clients(shared.address) as (_, reader, _):
@@ -333,7 +333,7 @@ def test_a_ticket_made_from_a_slice_shows_no_more_than_history(ticket: str, monk
             changes = mirror.changes()
             await mirror.sync()
             (piece,) = [each async for each in reader.history.slices(mirror.zxid)]
-            viewpoint = server.run(lambda service: next(iter(*service.replica.mirrors.feeds.values())).viewpoint)
+            viewpoint = server.run(lambda service: next(iter(*service.replica.mirrors.streams.values())).viewpoint)
             half = mirror_entries.ticket(viewpoint, piece.zxid, piece.crc or 0)
             assert mirror._copy.ticket.startswith(half), "a slice has the log's CRC"
             await line.cut()
@@ -459,7 +459,7 @@ def test_new_connections_bring_nothing_to_a_mirror_that_is_held_back(
             line.mend()
             await until(lambda: getattr(mirror._link._source, "connection", 0) > 1)
             await reader.sync("/")
-            assert not shared.run(lambda service: service.replica.mirrors.feeds)
+            assert not shared.run(lambda service: service.replica.mirrors.streams)
             assert [(await anext(changes)).znode.stat.version for _ in range(21)] == list(range(21))
 
     run(main)

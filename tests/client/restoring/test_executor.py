@@ -141,7 +141,7 @@ async def by_admin_port(live: Live) -> Way:
             yield body
 
         request = Request(method, path, {}, {"authorization": "ip"}, pieces(), "127.0.0.1", locality=Locality.OWNER)
-        return await routes.find(method, path).answer(request)
+        return await routes.find(method, path).handle(request)
 
     snapshot = bytearray()
 

@@ -124,10 +124,10 @@ def test_a_lost_connection_ends_the_session(session: Any, given: bytes | BaseExc
 
 def test_identities_are_told_first_and_a_refusal_ends_the_session(session: Any) -> None:
     accepted, _ = session(answer(XID_AUTH) + answer(1))
-    finish(accepted.introduce([("digest", b"ann:secret")]))
+    finish(accepted.send_identities([("digest", b"ann:secret")]))
     assert finish(accepted.request(Opcode.SYNC)).code == 0
     refused, stream = session(answer(XID_AUTH, code=AuthFailedError.code))
-    finish(refused.introduce([("digest", b"ann:secret")]))
+    finish(refused.send_identities([("digest", b"ann:secret")]))
     with pytest.raises(AuthFailedError):
         finish(refused.request(Opcode.SYNC))
     first = RequestHeader.decode(Reader(stream.sent[0][4:]))

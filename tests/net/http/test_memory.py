@@ -18,13 +18,13 @@ pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
 class Purse:
     left_bytes: int = 1_000_000
 
-    def lend(self, size: int) -> bool:
+    def reserve_for_http(self, size: int) -> bool:
         if size > self.left_bytes:
             return False
         self.left_bytes -= size
         return True
 
-    def take_back(self, size: int) -> None:
+    def release_for_http(self, size: int) -> None:
         self.left_bytes += size
 
 

@@ -30,7 +30,7 @@ async def test_the_address_with_most_waiting_connections_loses_its_oldest() -> N
 async def test_a_connection_that_is_worked_for_or_reads_its_answer_stays() -> None:
     slots, taken = await filled(*"aaaa")
     await taken[0].take_turn()
-    taken[1].hold()
+    taken[1].mark_busy()
     taken[2].note_progress()
     await slots.take("a")
     assert closed(taken) == [3]

@@ -83,22 +83,22 @@ class Server:
 
     # --- PeerEvents
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         self.votes.append(vote)
 
-    def dialled(self, link: int, server_id: int) -> None:
+    def on_dialled(self, link: int, server_id: int) -> None:
         self._ids[link] = server_id
         self.links.append(("dialled", link, server_id))
 
-    def accepted(self, link: int, server_id: int) -> None:
+    def on_accepted(self, link: int, server_id: int) -> None:
         self._ids[link] = server_id
         self.links.append(("accepted", link, server_id))
 
-    def received(self, link: int, message: LinkMessage) -> None:
+    def on_message(self, link: int, message: LinkMessage) -> None:
         self.received_from.append((link, message))
         self.answer(link, message)
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         self.links.append(("broke", link, self._ids.get(link, 0)))
 
 

@@ -82,8 +82,8 @@ async def test_a_guest_that_was_let_in_is_dialled_where_it_says(mock_clock: Mock
     leader, lagging = Server(1), Server(2)
     async with ensemble_of(leader, lagging, settles=False) as ensemble:
         lagging.port.set_members({2: [lagging.address]})
-        lagging.port.greeting.admits = lambda server_id: True
-        leader.port.greeting.addresses = (leader.address,)
+        lagging.port.admission.admits = lambda server_id: True
+        leader.port.admission.addresses = (leader.address,)
         await ensemble.settle()
         mock_clock.jump(1)
         await ensemble.settle()
@@ -97,8 +97,8 @@ async def test_a_guest_that_is_not_let_in_or_does_not_say_where_it_is_is_not_dia
         leader, lagging = Server(1), Server(2)
         async with ensemble_of(leader, lagging, settles=False) as ensemble:
             lagging.port.set_members({2: [lagging.address]})
-            lagging.port.greeting.admits = lambda server_id, admits=admits: admits
-            leader.port.greeting.addresses = (leader.address,) if addresses else ()
+            lagging.port.admission.admits = lambda server_id, admits=admits: admits
+            leader.port.admission.addresses = (leader.address,) if addresses else ()
             await ensemble.settle()
             mock_clock.jump(1)
             await ensemble.settle()
@@ -109,7 +109,7 @@ async def test_a_guest_that_is_not_let_in_or_does_not_say_where_it_is_is_not_dia
 
 async def test_a_member_is_dialled_where_the_configuration_says(mock_clock: MockClock) -> None:
     first, second = Server(1), Server(2)
-    first.port.greeting.addresses = (("192.0.2.1", 1),)
+    first.port.admission.addresses = (("192.0.2.1", 1),)
     async with ensemble_of(first, second) as ensemble:
         second.port.dial(-1, 1)
         await ensemble.settle()
@@ -120,7 +120,7 @@ async def test_only_so_many_guests_are_remembered() -> None:
     server = Server(1)
     gossip = server.port._gossip
     for server_id in range(2, 102):
-        gossip.welcome(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
+        gossip.add_guest(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
     assert len(gossip._guests) == 64 and gossip.dialler(101) is not None and gossip.dialler(2) is None
     gossip.set_members({101: [("127.0.0.2", 2888)]})
     dialler = gossip.dialler(101)
@@ -136,8 +136,8 @@ async def test_a_member_whose_line_names_no_place_is_dialled_once_it_has_called(
     gossip = server.port._gossip
     gossip.set_members({2: [], 3: [("zk3.example", 2888)]})
     assert gossip.is_member(2) and gossip.dialler(2) is None
-    gossip.welcome(2, [(says, 2888)], "192.0.2.7")
-    gossip.welcome(3, [(says, 2888)], "192.0.2.7")
+    gossip.add_guest(2, [(says, 2888)], "192.0.2.7")
+    gossip.add_guest(3, [(says, 2888)], "192.0.2.7")
     assert [each and each.addresses for each in map(gossip.dialler, (2, 3))] == [
         ((leads_to, 2888),),
         (("zk3.example", 2888),),

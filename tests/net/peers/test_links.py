@@ -173,11 +173,11 @@ async def test_answers_to_heartbeats_overtake_however_many_clients_were_heard_of
     await three.link(2, 1)
     sessions = tuple(range(2 << 56, (2 << 56) + 50_000))
     three.say(2, -1, *[Forward(FORWARD, number, 1, 1, 1, bytes(900_000), ()) for number in range(10)])
-    three.say(2, -1, Pong(PONG, 4, 3, sessions, is_tight=True))
+    three.say(2, -1, Pong(PONG, 4, 3, sessions, is_at_memory_limit=True))
     await three.settle()
     pongs = [message for message in three[1].messages if isinstance(message, Pong)]
     assert tuple(session for pong in pongs for session in pong.touched) == sessions
-    assert {pong._replace(touched=()) for pong in pongs} == {Pong(PONG, 4, 3, (), is_tight=True)}
+    assert {pong._replace(touched=()) for pong in pongs} == {Pong(PONG, 4, 3, (), is_at_memory_limit=True)}
     assert three[1].messages.index(pongs[-1]) < len(pongs) + 9
 
 

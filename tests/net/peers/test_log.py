@@ -39,16 +39,16 @@ def test_the_same_sentence_is_said_again_after_a_while_with_a_count(
     log: PeerLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     for clock.now_s in (0, 1, 2, 29, 31):
-        log.complain("no answer")
+        log.log("no answer")
     assert caplog.messages == ["no answer", "no answer (and 3 more times since the last report)"]
 
 
 def test_what_two_complaints_are_about_may_be_less_than_the_sentence(
     log: PeerLog, caplog: pytest.LogCaptureFixture
 ) -> None:
-    log.complain("port 7 is refused", about="refused")
-    log.complain("port 8 is refused", about="refused")
-    log.complain("port 8 hangs", about="hangs")
+    log.log("port 7 is refused", about="refused")
+    log.log("port 8 is refused", about="refused")
+    log.log("port 8 hangs", about="hangs")
     assert caplog.messages == ["port 7 is refused", "port 8 hangs"]
 
 
@@ -80,9 +80,9 @@ def test_two_servers_with_one_id_are_told_from_one_whose_connection_was_cut_off(
 @pytest.mark.thorough
 def test_a_flood_of_different_sentences_costs_no_memory(log: PeerLog, caplog: pytest.LogCaptureFixture) -> None:
     for number in range(1_000):
-        log.complain(f"stranger {number}")
+        log.log(f"stranger {number}")
     assert len(log._seen) <= 256
-    log.complain("stranger 999")
+    log.log("stranger 999")
     assert len(caplog.messages) == 1_000
 
 

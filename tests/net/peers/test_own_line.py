@@ -19,8 +19,8 @@ def server(server_id: int, secret: EnsembleSecret | None, *lines: str) -> tuple[
     """It finds the others by these lines; the list is what it hears of itself."""
     heard: list[str] = []
     made = Server(server_id, settings={"secret": secret})
-    made.port.greeting.lines = {n: line.addresses for n, line in parse("\n".join(lines)).by_id.items()}
-    made.port.greeting.learn_line = heard.append
+    made.port.admission.lines = {n: line.addresses for n, line in parse("\n".join(lines)).by_id.items()}
+    made.port.admission.learn_line = heard.append
     return made, heard
 
 

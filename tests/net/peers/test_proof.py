@@ -119,8 +119,8 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
     mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
-        ensemble[1].port.greeting.admits = lambda server_id: True
-        ensemble[1].port.greeting.elders.clear()
+        ensemble[1].port.admission.admits = lambda server_id: True
+        ensemble[1].port.admission.elders.clear()
         for sender in (2, 9):  # one that is a member, and one that would like to observe
             for said in (
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16)),
@@ -133,7 +133,7 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
                 assert stranger.is_hung_up_on()
                 stranger.close()
         assert ensemble[1].links == []
-        assert ensemble[1].port.greeting.elders == set()
+        assert ensemble[1].port.admission.elders == set()
         assert ensemble[1].port.reaches(2), "and the one whose name was used is not disturbed"
 
 
@@ -172,7 +172,7 @@ async def _eavesdrop(ensemble: Ensemble) -> tuple[bytes, bytes]:
     await member.say(framed(proofs))
     [verdict] = member.hear()
     fields = decode_fields(verdict)
-    assert SECRET.fitting([fields["proof"]], WAS_DIALLED, hello, answer, b"") is not None
+    assert SECRET.matching([fields["proof"]], WAS_DIALLED, hello, answer, b"") is not None
     assert ensemble[1].links[-1][0] == "accepted"
     member.close()
     await ensemble.settle()
@@ -265,7 +265,7 @@ async def test_who_answers_without_proof_is_told_nothing(
         impostor.say(encode_answer(Answer(VERSION, 2, b"e" * 16, "")))
         await ensemble.settle()
         assert impostor.hear() == b""
-        assert ensemble[1].port.greeting.elders == set()
+        assert ensemble[1].port.admission.elders == set()
         assert "it gives no proof that it belongs to this ensemble" in warnings_in(caplog)[-1]
         impostor.close()
 

@@ -47,7 +47,7 @@ def _hello(sender: int = 2, receiver: int = 1, version: int = VERSION, ensemble_
 async def test_a_stranger_is_disconnected_with_one_line(
     three: Ensemble, caplog: pytest.LogCaptureFixture, said: bytes, complaint: str
 ) -> None:
-    three[1].port.greeting.ensemble_id = b"e" * 16
+    three[1].port.admission.ensemble_id = b"e" * 16
     stranger = await Stranger(three, 1).say(said)
     assert stranger.is_hung_up_on()
     [line] = warnings_in(caplog)
@@ -68,7 +68,7 @@ async def test_who_is_refused_is_told_why(three: Ensemble) -> None:
 
 
 async def test_a_guest_is_let_in_where_the_owner_says_so(three: Ensemble) -> None:
-    three[1].port.greeting.admits = lambda server_id: server_id == 9
+    three[1].port.admission.admits = lambda server_id: server_id == 9
     guest = await Stranger(three, 1).hello(9, 1)
     assert three[1].links == [("accepted", 1, 9)]
     guest.close()
@@ -181,7 +181,7 @@ async def test_another_server_at_a_members_address_is_named(
 
 async def test_servers_of_two_ensembles_do_not_mix(mock_clock: MockClock, caplog: pytest.LogCaptureFixture) -> None:
     one, other = Server(1), Server(2)
-    one.port.greeting.ensemble_id, other.port.greeting.ensemble_id = b"a" * 16, b"b" * 16
+    one.port.admission.ensemble_id, other.port.admission.ensemble_id = b"a" * 16, b"b" * 16
     async with ensemble_of(one, other) as ensemble:
         ensemble.tell(1, 2, vote(1))
         ensemble[2].port.dial(-1, 1)
@@ -216,9 +216,9 @@ async def test_the_oldest_of_the_busiest_address_makes_way() -> None:
             return PeerConnection(any_socket, (host, 1), is_dialled=False, tls=None)
 
         lone = stranger("10.0.0.1")
-        assert strangers.admit(lone) is None
+        assert strangers.add(lone) is None
         crowd = [stranger("10.0.0.2") for _ in range(limits.PEER_STRANGERS_MAX)]
-        assert [strangers.admit(each) for each in crowd] == [None] * (len(crowd) - 1) + [crowd[0]]
-        strangers.forget(crowd[0])
-        strangers.forget(crowd[1])
-        assert strangers.admit(stranger("10.0.0.3")) is None
+        assert [strangers.add(each) for each in crowd] == [None] * (len(crowd) - 1) + [crowd[0]]
+        strangers.remove(crowd[0])
+        strangers.remove(crowd[1])
+        assert strangers.add(stranger("10.0.0.3")) is None

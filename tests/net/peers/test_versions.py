@@ -26,7 +26,7 @@ def greeting(server_id: int, versions: Versions, secret: EnsembleSecret | None =
 def meet(dialler: Greeting, dialled: Greeting, change: bytes = b"", into: bytes = b"") -> str:
     """Server 1 dials server 2, and whoever stands between them changes `change` into `into`; why they part, or ""."""
     calling, answering = Calling(dialler, LINK, 2), Answering(dialled)
-    said: bytes | None = calling.first_words
+    said: bytes | None = calling.hello_bytes
     while said is not None:
         answered = answering.take(said.replace(change, into) if change else said)
         try:
@@ -75,7 +75,7 @@ def test_the_first_release_is_met_as_it_is() -> None:
     """It wants version 5, looks at four addresses, and takes no field more in an answer."""
     ours = greeting(1, NEW)
     [magic, version, purpose, sender, receiver, ensemble_id, addresses] = msgpack.unpackb(
-        Calling(ours, LINK, 2).first_words
+        Calling(ours, LINK, 2).hello_bytes
     )
     assert (magic, version, purpose, sender, receiver, ensemble_id) == ("zkstore peer", 5, LINK, 1, 2, b"")
     assert all(len(address) == 2 for address in addresses[:4])

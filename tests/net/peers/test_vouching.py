@@ -126,8 +126,8 @@ async def test_who_is_no_member_yet_needs_the_secret_or_a_certificate_for_its_ma
     guest = server(authority, 9, authority.server("guest", *hosts), secret=secret)
     async with ensemble_of(member, guest, settles=False) as ensemble:
         member.port.set_members({1: [member.address]})
-        member.port.greeting.admits = lambda server_id: True
-        guest.port.greeting.addresses = ((says, 2888),)
+        member.port.admission.admits = lambda server_id: True
+        guest.port.admission.addresses = ((says, 2888),)
         for number in range(-1, -8, -1):
             await _tries(ensemble, mock_clock)
             guest.port.dial(number, 1)
@@ -165,4 +165,4 @@ async def test_a_server_is_told_why_its_certificate_is_refused_however_many_host
     ],
 )
 async def test_a_certificate_fits_the_hosts_that_it_names(certificate: Any, host: str, fits: bool) -> None:
-    assert CertificateNames.of(certificate).fit(host) is fits
+    assert CertificateNames.of(certificate).matches(host) is fits

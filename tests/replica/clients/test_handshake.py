@@ -25,7 +25,7 @@ def test_every_session_has_its_own_id_password_and_zxid(world: World) -> None:
 def test_the_answer_waits_for_the_disk(world: World) -> None:
     stranger = world.stranger()
     stranger.greet()
-    assert stranger.conversation.state == ConversationState.JOINING
+    assert stranger.conversation.state == ConversationState.CONNECTING
     world.seal()
     assert stranger.frames() == []
     world.finish()
@@ -72,7 +72,7 @@ def test_a_reconnect_takes_the_session_over_and_ends_the_old_connection_silently
     assert client.is_ended
     assert client.conversation.end_reason is None
     assert client.output() == b""
-    assert client.world.replica.attached == {again.session_id: again.conversation}
+    assert client.world.replica.by_session == {again.session_id: again.conversation}
 
 
 def test_a_reconnect_writes_nothing_keeps_ephemerals_and_forgets_watches_and_identities(client: Client) -> None:

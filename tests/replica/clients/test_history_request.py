@@ -19,7 +19,7 @@ ASKED = HistoryRequest(Kind.FACTS).encode()
 def begun(world: World) -> list[Recall]:
     """Whatever has begun on a server that offers history."""
     recalls: list[Recall] = []
-    world.replica.remember = recalls.append
+    world.replica.read_history = recalls.append
     return recalls
 
 
@@ -44,7 +44,7 @@ def test_later_requests_wait_until_it_is_answered(world: World, begun: list[Reca
     assert client.is_blocked
     assert outcome(client) == []
     assert b"/a" not in world.tree.records
-    begun[0].answer(0, b"found")
+    begun[0].reply(0, b"found")
     client.receive(b"")
     world.run_disk()
     assert outcome(client) == [(first, 0), (second, 0)]
@@ -57,7 +57,7 @@ def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: li
     world.run_disk()
     assert len(begun) == 1
     assert b"/a" in world.tree.records
-    begun[0].answer(0, b"")
+    begun[0].reply(0, b"")
     assert outcome(client) == [(write, 0), (read, 0), (asked, 0)]
 
 
@@ -65,16 +65,16 @@ def test_it_begins_after_a_sync(world: World, begun: list[Recall]) -> None:
     client = world.client()
     write, sync, asked = client.send.create(b"/a"), client.send.sync(), ask(client)
     world.run_disk()
-    begun[0].answer(0, b"")
+    begun[0].reply(0, b"")
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
 def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: list[Recall]) -> None:
     client = world.client()
     asked = ask(client)
-    begun[0].reassure()
-    begun[0].answer(0, b"")
-    begun[0].reassure()
+    begun[0].keep_alive()
+    begun[0].reply(0, b"")
+    begun[0].keep_alive()
     assert outcome(client) == [(XID_PING, 0), (asked, 0)]
 
 
@@ -83,21 +83,21 @@ def test_an_answer_for_who_has_gone_goes_nowhere(world: World, begun: list[Recal
     ask(client)
     client.vanish()
     assert not begun[0].is_wanted
-    begun[0].answer(0, b"")
-    begun[0].reassure()
+    begun[0].reply(0, b"")
+    begun[0].keep_alive()
     assert client.output() == b""
 
 
 def test_requests_that_are_let_in_after_it_keep_their_order() -> None:
     world = World(requests=RequestLimits(1))
     begun: list[Recall] = []
-    world.replica.remember = begun.append
+    world.replica.read_history = begun.append
     client = world.client()
     sent = [client.send.create(b"/a"), ask(client), client.send.create(b"/b"), client.send.create(b"/c")]
     world.run_disk()
     assert len(begun) == 1
     assert b"/b" not in world.tree.records
-    begun[0].answer(0, b"")
+    begun[0].reply(0, b"")
     client.receive(b"")
     world.run_disk()
     assert outcome(client) == [(xid, 0) for xid in sent]

@@ -30,11 +30,11 @@ def test_turns_come_in_the_order_in_which_was_asked() -> None:
     turns: Turns[str] = Turns(RequestLimits(1))
     assert turns.is_open(0)
     assert not turns.is_open(1)
-    turns.wait("a", 10)
-    turns.wait("b", 20)
+    turns.enqueue("a", 10)
+    turns.enqueue("b", 20)
     assert not turns.is_open(0), "whoever comes now would pass those that wait"
-    assert turns.next(1, 30) is None
-    assert [turns.next(0, 30), turns.next(0, 31), turns.next(0, 32)] == [("a", 20), ("b", 11), None]
+    assert turns.pop_next(1, 30) is None
+    assert [turns.pop_next(0, 30), turns.pop_next(0, 31), turns.pop_next(0, 32)] == [("a", 20), ("b", 11), None]
 
 
 def test_no_more_writes_are_under_way_than_may_be(world: World) -> None:
@@ -47,7 +47,7 @@ def test_no_more_writes_are_under_way_than_may_be(world: World) -> None:
     assert codes(client) == [(xid, 0) for xid in xids[:2]]
     world.run_disk()
     assert codes(client) == [(xid, 0) for xid in xids[2:]]
-    assert world.replica.figures.requests_held == 3
+    assert world.replica.figures.requests_queued == 3
 
 
 def test_sets_are_answered_and_give_their_turn_to_the_next(world: World) -> None:
@@ -85,7 +85,7 @@ def test_where_nothing_is_under_way_nobody_waits(world: World) -> None:
     assert client.create(b"/a").code == 0
     client.send.get_data(b"/a")
     assert [answer.code for answer in client.answers()] == [0]
-    assert world.replica.figures.requests_held == 0
+    assert world.replica.figures.requests_queued == 0
 
 
 def test_pings_do_not_wait(world: World) -> None:

@@ -47,14 +47,14 @@ class Others:
     def relay(self, link: int, message: LinkMessage) -> None:
         self.said.append((link, message))
 
-    def confirm(self) -> int:
+    def confirm_leadership(self) -> int:
         self.tickets += 1
         return self.tickets
 
-    def is_supported(self, members: Membership, without: Set[int] = frozenset()) -> bool:
+    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
         return True
 
-    def in_step(self) -> set[int]:
+    def synced_learners(self) -> set[int]:
         return set()
 
     def is_moving(self) -> bool:
@@ -70,7 +70,7 @@ class Leader(World):
         self.leading = self.replica.lead(epoch, self.others)
 
     def hears(self, message: LinkMessage, *, link: int = LINK, server_id: int = 2) -> None:
-        self.leading.take(link, server_id, message)
+        self.leading.on_message(link, server_id, message)
 
     def forward(self, ticket: int, session_id: int, opcode: int, body: bytes, **where: int) -> None:
         self.hears(Forward(FORWARD, ticket, session_id, 1, opcode, body, (("ip", "10.0.0.1"),)), **where)
@@ -98,7 +98,7 @@ def create(path: bytes) -> bytes:
 def test_an_epoch_begins_with_its_own_first_zxid_after_all_before(leader: Leader) -> None:
     leader.client()
     assert [(one.prev_zxid, one.first_zxid) for one in leader.segments] == [(0, zxids.make(5, 1))]
-    leader.replica.look("the next epoch begins")
+    leader.replica.go_idle("the next epoch begins")
     leader.leading = leader.replica.lead(6, leader.others)
     leader.client().create(b"/a")
     last = leader.segments[-2:]
@@ -118,7 +118,7 @@ def test_the_counter_of_an_epoch_has_an_end_and_nothing_is_numbered_after_it(
     while leader.seal():
         pass
     assert [(one.first_zxid, one.last_zxid) for one in leader.sealed] == [(zxids.make(5, 2), zxids.make(5, 3))]
-    assert leader.leading.open_count == 3
+    assert leader.leading.unsealed_count == 3
     assert leader.seal() is None
 
 
@@ -213,7 +213,7 @@ def test_what_no_learner_would_say_is_refused(leader: Leader, message: LinkMessa
     leader.session()
     with pytest.raises(PeerMessageError):
         leader.hears(message)
-    assert not leader.leading.open_count
+    assert not leader.leading.unsealed_count
 
 
 # --- syncs ----------------------------------------------------------------------------------------
@@ -226,7 +226,7 @@ def test_a_sync_waits_for_what_is_proposed_and_for_a_quorum(leader: Leader) -> N
         client.send.sync(b"/")
         client.send.exists(b"/")
         ticket = leader.others.tickets
-        steps = [leader.run_disk, lambda ticket=ticket: leader.leading.confirmed(ticket)]
+        steps = [leader.run_disk, lambda ticket=ticket: leader.leading.on_confirmed(ticket)]
         first, second = steps if applies_first else steps[::-1]
         first()
         assert client.answers() == []
@@ -242,10 +242,10 @@ def test_one_confirmation_answers_every_sync_before_it(leader: Leader) -> None:
     leader.hears(SyncRequest(SYNC_REQUEST, 44))
     for client in clients:
         client.send.sync(b"/")
-    leader.leading.confirmed(5)
+    leader.leading.on_confirmed(5)
     assert [len(client.answers()) for client in clients] == [2, 1, 1]
     assert leader.others.said == [(LINK, Synced(24, 44, leader.tree.zxid))]
-    leader.leading.confirmed(7)
+    leader.leading.on_confirmed(7)
     assert [len(client.answers()) for client in clients] == [0, 1, 1]
 
 
@@ -254,19 +254,19 @@ def test_a_sync_of_a_client_that_left_holds_nobody_up(leader: Leader) -> None:
     gone.send.sync(b"/")
     client.send.sync(b"/")
     gone.vanish()
-    leader.leading.confirmed(2)
+    leader.leading.on_confirmed(2)
     assert [answer.code for answer in client.answers()] == [0]
     assert gone.output() == b""
 
 
 def test_a_learners_sync_names_the_newest_zxid_there_is(leader: Leader) -> None:
     leader.hears(SyncRequest(SYNC_REQUEST, 1))
-    leader.leading.confirmed(1)
+    leader.leading.on_confirmed(1)
     assert leader.others.said.pop() == (LINK, Synced(24, 1, 0))
     client = leader.client()
     client.send.create(b"/a")
     leader.hears(SyncRequest(SYNC_REQUEST, 2))
-    leader.leading.confirmed(2)
+    leader.leading.on_confirmed(2)
     assert leader.others.said.pop() == (LINK, Synced(24, 2, zxids.make(5, 2)))
     assert leader.tree.zxid == zxids.make(5, 1)
 
@@ -274,7 +274,7 @@ def test_a_learners_sync_names_the_newest_zxid_there_is(leader: Leader) -> None:
 def test_where_nobody_else_could_lead_a_learners_sync_is_answered_at_once(
     leader: Leader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(leader.others, "confirm", lambda: 0)
+    monkeypatch.setattr(leader.others, "confirm_leadership", lambda: 0)
     leader.hears(SyncRequest(SYNC_REQUEST, 1))
     assert leader.others.said == [(LINK, Synced(24, 1, 0))]
 
@@ -284,4 +284,4 @@ def test_a_leader_learns_nothing_but_its_own(leader: Leader) -> None:
     leader.client().send.create(b"/a")
     sealed = leader.seal()
     assert sealed is not None
-    assert [one.txn for one in leader.leading.claim(segment.txns(sealed), ())] == segment.txns(sealed)
+    assert [one.txn for one in leader.leading.match_proposals(segment.txns(sealed), ())] == segment.txns(sealed)

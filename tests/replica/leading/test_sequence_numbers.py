@@ -157,7 +157,7 @@ def test_the_counter_is_the_number_of_creates_in_32_bits(start: int, steps: list
 
 def test_the_first_release_begins_at_zero_again_and_so_does_its_ensemble(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(tree_with(2147483646))
-    monkeypatch.setattr(Alone, "go_over_alone", lambda self, version: False)
+    monkeypatch.setattr(Alone, "set_standalone_version", lambda self, version: False)
     client = world.client()
     names = numbers([client.create(QUEUE + b"/n-", flags=SEQUENTIAL) for _ in range(3)])
     assert names == [b"2147483646", b"2147483647", b"0000000000"]

@@ -34,7 +34,7 @@ def add(ensemble: Ensemble, server_id: int, lines: Membership) -> None:
 
 def restart(ensemble: Ensemble, server_id: int, lines: Membership) -> None:
     node = ensemble[server_id]
-    node.settings = node.settings._replace(wanted=lines)
+    node.settings = node.settings._replace(local_members=lines)
     ensemble.crash(server_id)
     ensemble.start(server_id)
     ensemble.pass_time(3_000)
@@ -121,7 +121,7 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
     replaced = ensemble.followers()[0].server_id
     ensemble.crash(replaced)
     node = Host(ensemble, replaced, harness.members(4, 5, 6))
-    node.settings = node.settings._replace(wanted=harness.members(4, 5, 6))
+    node.settings = node.settings._replace(local_members=harness.members(4, 5, 6))
     node.is_slow = True
     ensemble.join(node)
     ensemble.run(500)
@@ -149,7 +149,7 @@ def start_anew(old: Ensemble, lines: Membership, **data_of: int) -> Ensemble:
     new.nodes.clear()
     for server_id in sorted(lines.voters):
         node = Host(new, server_id, lines)
-        node.settings = node.settings._replace(wanted=lines)
+        node.settings = node.settings._replace(local_members=lines)
         if f"s{server_id}" in data_of:
             before = old[data_of[f"s{server_id}"]]
             node.disk, node.image = deepcopy(before.disk), before.image
@@ -177,16 +177,16 @@ def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_foun
     for server_id in range(1, 6):
         ensemble.crash(server_id)
     for server_id in (1, 2):
-        ensemble[server_id].settings = ensemble[server_id].settings._replace(wanted=harness.members(1, 2))
+        ensemble[server_id].settings = ensemble[server_id].settings._replace(local_members=harness.members(1, 2))
         ensemble.start(server_id)
     ensemble.pass_time(15_000)
     assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.elders = {4}
+        ensemble[server_id].peer.established_peers = {4}
     ensemble.pass_time(15_000)
     assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.elders = set()
+        ensemble[server_id].peer.established_peers = set()
     ensemble.pass_time(5_000)
     assert members_of(ensemble) == {1, 2}
     assert ensemble.leader().client().get_data(b"/a").code == 0

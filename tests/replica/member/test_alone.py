@@ -39,7 +39,7 @@ class Lone:
         while effects := self.take():
             for effect in effects:
                 if isinstance(effect, Append | Promise | Adopt | Belong):
-                    self.member.done(effect)
+                    self.member.on_disk_done(effect)
             self.member.flush()
 
     def client(self) -> Client:
@@ -71,7 +71,7 @@ def test_a_server_alone_whose_disk_is_full_tells_its_clients_and_goes_on() -> No
     first, second = lone.take()
     assert isinstance(first, Append)
     assert isinstance(second, Append)
-    lone.member.failed(first, True, "no space")
+    lone.member.on_disk_failed(first, True, "no space")
     assert [answer.code for answer in client.answers()] == [-1, -1, -1]
     assert client.create(b"/d").zxid == 2
     assert not client.is_ended
@@ -87,9 +87,9 @@ def test_nobody_learns_from_a_server_alone() -> None:
     assert unread.read(0, 100) == []
     with pytest.raises(AssertionError, match="no other server"):
         ALONE.relay(1, Synced(SYNCED, 1, 1))
-    assert ALONE.confirm() == 0
-    assert not ALONE.is_supported(lone.member.members)
-    assert ALONE.in_step() == set()
+    assert ALONE.confirm_leadership() == 0
+    assert not ALONE.has_synced_quorum(lone.member.members)
+    assert ALONE.synced_learners() == set()
 
 
 def test_a_server_alone_whose_data_knows_epochs_begins_a_new_one() -> None:
@@ -114,13 +114,13 @@ def test_a_server_alone_whose_data_knows_epochs_serves_through_a_full_disk_from_
     lone.member.flush()
     adopt, append = lone.take()
     assert adopt == Adopt(6, settles=True) and isinstance(append, Append)
-    lone.member.failed(adopt, True, "no space")
+    lone.member.on_disk_failed(adopt, True, "no space")
     assert client.is_ended and lone.replica.role.is_serving
     client = lone.client()
     client.send.create(b"/a")
     lone.member.flush()
     (append,) = (effect for effect in lone.take() if isinstance(effect, Append))
-    lone.member.failed(append, True, "no space")
+    lone.member.on_disk_failed(append, True, "no space")
     assert client.answers()[0].code == -1
     assert client.get_data(b"/").code == 0
     assert client.create(b"/b").zxid == zxids.make(6, 2)

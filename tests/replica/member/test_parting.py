@@ -17,7 +17,7 @@ def newcomers(node: Host, client: Client) -> tuple[Client, Client]:
 def test_they_wait_and_are_let_in_by_the_next_leader_without_coming_twice(ensemble: Ensemble) -> None:
     old, node = ensemble.leader(), ensemble.followers()[0]
     client = node.client()
-    node.replica.part(True)
+    node.replica.set_switching(True)
     new, again = newcomers(node, client)
     ensemble.settle()
     assert new.output() == again.output() == b""
@@ -31,9 +31,9 @@ def test_they_wait_and_are_let_in_by_the_next_leader_without_coming_twice(ensemb
 def test_they_are_let_in_at_once_where_it_stays_after_all(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     client = node.client()
-    node.replica.part(True)
+    node.replica.set_switching(True)
     new, again = newcomers(node, client)
-    node.replica.part(False)
+    node.replica.set_switching(False)
     ensemble.settle()
     assert new.greeted().session_id
     assert again.greeted().session_id == client.session_id
@@ -42,7 +42,7 @@ def test_they_are_let_in_at_once_where_it_stays_after_all(ensemble: Ensemble) ->
 def test_they_wait_no_longer_than_a_tick(ensemble: Ensemble) -> None:
     node = ensemble.followers()[0]
     client = node.client()
-    node.replica.part(True)
+    node.replica.set_switching(True)
     waiting = newcomers(node, client)
     ensemble.pass_time(1_500)
     assert [each.output() for each in waiting] == [b"", b""]
@@ -57,8 +57,8 @@ def test_who_was_waiting_for_the_leader_already_gets_one_session(ensemble: Ensem
     node = ensemble.followers()[0]
     early = node.stranger()
     early.greet()
-    node.replica.part(True)
-    node.replica.part(False)
+    node.replica.set_switching(True)
+    node.replica.set_switching(False)
     ensemble.settle()
     assert early.greeted().session_id
     assert len(node.tree.sessions) == 1

@@ -153,7 +153,7 @@ def test_clients_who_leave_while_they_wait_for_the_leader_are_forgotten(ensemble
         who.vanish()
     ensemble.settle()
     assert newcomer.output() == returning.output() == b""
-    assert not follower.replica.attached
+    assert not follower.replica.by_session
     assert len(follower.tree.sessions) == 2
 
 

@@ -29,7 +29,7 @@ def users(tmp_path: Path) -> Path:
 
 def test_by_default_everybody_comes_in_plain() -> None:
     loaded = authentication.load(Config())
-    assert (loaded.certificates, loaded.sasl, loaded.demanded_schemes) == (None, None, frozenset())
+    assert (loaded.certificates, loaded.sasl, loaded.required_schemes) == (None, None, frozenset())
     assert loaded.acl_schemes == {"digest", "ip"}
 
 
@@ -49,7 +49,7 @@ def test_a_secure_port_makes_certificates_identities(tmp_path: Path) -> None:
     loaded = authentication.load(config)
     assert loaded.certificates is not None
     assert loaded.acl_schemes == {"digest", "ip", "x509"}
-    assert loaded.demanded_schemes == {"x509"}
+    assert loaded.required_schemes == {"x509"}
 
 
 @pytest.mark.parametrize("config", [Config(secure_client_port=2281), Config(port_unification=True)])
@@ -76,7 +76,7 @@ def test_users_make_sasl_an_identity(users: Path) -> None:
     assert loaded.sasl.passwords == {"bob": "builder", "super": "hero"}
     assert loaded.sasl.super_users == {"bob"}
     assert loaded.acl_schemes == {"digest", "ip", "sasl"}
-    assert loaded.demanded_schemes == {"sasl"}
+    assert loaded.required_schemes == {"sasl"}
     assert "builder" not in repr(loaded)
     assert "hero" not in repr(loaded)
 
@@ -116,9 +116,9 @@ def test_a_demand_that_nobody_could_meet_is_refused(config: Config, text: str) -
 
 def test_a_provider_that_was_asked_for_may_turn_everybody_away() -> None:
     loaded = authentication.load(Config(require_sasl=True, auth_providers=frozenset({"sasl"})))
-    assert loaded.demanded_schemes == {"sasl"}
+    assert loaded.required_schemes == {"sasl"}
     assert loaded.sasl is None
 
 
 def test_schemes_alone_demand_nothing() -> None:
-    assert authentication.load(Config(enforce_auth_schemes=frozenset({"digest"}))).demanded_schemes == frozenset()
+    assert authentication.load(Config(enforce_auth_schemes=frozenset({"digest"}))).required_schemes == frozenset()

@@ -49,14 +49,14 @@ def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> Question:
 
 
 def answer(past: HistoryReader, asked: Question) -> Any:
-    code, body = past.answer(asked)
+    code, body = past.execute(asked)
     found = msgpack.unpackb(body, use_list=False, strict_map_key=False)
     assert code == 0, found
     return found
 
 
 def refusal(past: HistoryReader, asked: Question) -> tuple[int, str]:
-    code, body = past.answer(asked)
+    code, body = past.execute(asked)
     assert code != 0
     return code, msgpack.unpackb(body)
 

@@ -321,10 +321,10 @@ async def test_no_checkpoint_is_begun_while_another_tree_is_about_to_come(
 ) -> None:
     checkpoints = Checkpoints(Tree.new(), store, checkpoint_txns=1)
     fill(3)
-    checkpoints.hold()
+    checkpoints.pause()
     assert not await checkpoints.write()
     assert checkpoint_zxid(store) == 0
-    checkpoints.go_on(history.tree)
+    checkpoints.resume(history.tree)
     assert await checkpoints.write()
     assert checkpoint_zxid(store) == 3
 
@@ -348,18 +348,18 @@ async def test_a_snapshot_spares_the_disk_only_while_nobody_waits_for_it(
     take = store.take_snapshot
 
     def taken() -> object:
-        haste.append(store.snapshots.haste.is_set())
+        haste.append(store.snapshots.urgency.is_set())
         return take()
 
     monkeypatch.setattr(store, "take_snapshot", taken)
     for with_snapshot in (False, True, False):
         fill(3)
         assert await checkpoints.write(with_snapshot=with_snapshot)
-    checkpoints.hurry()
+    checkpoints.begin_shutdown()
     fill(3)
     assert await checkpoints.write(with_snapshot=True)
     assert haste == [False, True, False, True]
-    assert store.snapshots.haste.is_set()  # for good: the server ends
+    assert store.snapshots.urgency.is_set()  # for good: the server ends
 
 
 @pytest.mark.parametrize("in_one_txn", [False, True])
@@ -391,7 +391,7 @@ async def test_what_would_take_long_is_left_to_the_next_start_when_the_server_en
     await checkpoints.write()
     fill(1_000)
     monkeypatch.setattr("zkstore.server.member.checkpoints._SHUTDOWN_DEADLINE_S", 0.0)
-    await checkpoints.write_last()
+    await checkpoints.write_final()
     assert checkpoint_zxid(store) == 3
     assert history.tree.dirty_count >= 1_000
     again = Store.open(shutil.copytree(tmp_path / "data", tmp_path / "again"))
@@ -419,7 +419,7 @@ def ended_by(checkpoints: Checkpoints, finish: Callable[..., None]) -> Callable[
 
     def finished(*arguments: object) -> None:
         finish(*arguments)
-        checkpoints.hurry()
+        checkpoints.begin_shutdown()
 
     return finished
 
@@ -438,7 +438,7 @@ async def test_all_that_follows_a_tree_from_elsewhere_can_be_seen(tmp_path: Path
     def seen(where: Store) -> list[bytes]:
         return [tree_at(where, zxid).records[b"/a"][4:9] for zxid in (1, 2, 3)]
 
-    copied = Store.open(await checkpoints.copy_past())
+    copied = Store.open(await checkpoints.copy_history())
     copied.recover()
     assert seen(copied) == [b"first", b"other", b"third"]
     copied.close()

@@ -61,7 +61,7 @@ def finish(disk: Disk, count: int) -> list[TaskReport]:
     reports: list[TaskReport] = []
     while len(reports) < count:
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
-        reports += disk.take()
+        reports += disk.take_reports()
     return reports
 
 
@@ -121,7 +121,7 @@ def test_what_follows_a_failure_is_forgotten_until_it_was_taken(
     assert isinstance(report.error, DiskFullError)
     assert not report.is_fatal
     disk.submit([Append(second)])
-    disk.forget()
+    disk.clear_failure()
     assert not disk.is_busy
     monkeypatch.setattr(store, "append", append)
     disk.submit([Probe(), Append(first)])
@@ -152,10 +152,10 @@ def test_nothing_is_written_before_the_version_that_it_needs_is_noted(
         assert noted.error is None, "nobody waits for it"
         assert report.task == Append(first)
         assert isinstance(report.error, DiskFullError) and not report.is_fatal
-        disk.forget()
+        disk.clear_failure()
         disk.submit([Probe()])
         assert isinstance(finish(disk, 1)[0].error, DiskFullError)
-        disk.forget()
+        disk.clear_failure()
     assert store.log.end == (0, 0)
     assert directories.ensemble_version(store.directory) == FIRST
     disk.submit([Append(first)])
@@ -212,7 +212,7 @@ def test_a_tree_that_does_not_fit_its_digest_replaces_nothing(store: Store, disk
     assert isinstance(report.error, StorageError)
     assert not report.is_fatal
     assert store.log.end == (first.last_zxid, first.crc)
-    disk.forget()
+    disk.clear_failure()
     disk.submit(arriving(history.tree, history.tree.digest))
     assert not any(report.error for report in finish(disk, 4))
 
@@ -224,7 +224,7 @@ def test_an_arriving_tree_waits_for_the_checkpoint_that_is_being_written(store: 
         disk.submit(arriving(history.tree, history.tree.digest))
         finish(disk, 3)
         while select.select([disk.descriptor], [], [], 0.2)[0]:  # a call may come after what it is about was taken
-            assert disk.take() == []
+            assert disk.take_reports() == []
         assert store.log.end == (0, 0)
     assert finish(disk, 1)[0].error is None
     disk.close()
@@ -260,7 +260,7 @@ def finish_all(disk: Disk) -> list[TaskReport]:
     reports: list[TaskReport] = []
     while disk.is_busy:
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
-        reports += disk.take()
+        reports += disk.take_reports()
     return reports
 
 
@@ -285,7 +285,7 @@ def test_what_a_quorum_has_is_reported_at_once_and_written_in_one_commit(
     for task in tasks:
         assert disk.submit([task], are_safe=True) == [TaskReport(task)]
     assert finish_all(disk) == []
-    assert not disk.owed
+    assert not disk.deferred
     assert store.log.end == (tasks[-1].segment.last_zxid, tasks[-1].segment.crc)
     assert disk.sync_ms.count < len(tasks)
 
@@ -305,11 +305,11 @@ def test_on_a_full_disk_it_stays_in_memory_and_is_written_once_there_is_space(
     disk.submit(tasks[:2], are_safe=True)
     assert full.has_refused.wait(DEADLINE_S)
     assert disk.submit(tasks[2:], are_safe=True) == [TaskReport(task) for task in tasks[2:]]
-    assert disk.owed
+    assert disk.deferred
     full.has_space.set()
-    while disk.owed:
+    while disk.deferred:
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "it is never written"
-        assert disk.take() == []
+        assert disk.take_reports() == []
     assert store.log.end.zxid == tasks[-1].segment.last_zxid
     assert [record.message for record in caplog.records] == [
         "new writes stay in memory until the disk has space; clients are still served. no space left",
@@ -337,7 +337,7 @@ def test_a_disk_that_is_full_at_the_end_keeps_nobody_waiting(
     disk = Disk(store, threading.Lock())
     disk.submit(tasks, are_safe=True)
     finish_all(disk)
-    assert disk.owed
+    assert disk.deferred
     disk.close()
     assert store.log.end.zxid == 0
 
@@ -373,24 +373,24 @@ def test_what_follows_a_failure_was_never_reported_and_is_not_written(
     first, second, *_ = tasks
     disk.submit([first])
     assert disk.submit([second], are_safe=True) == []
-    while not (reports := disk.take()):
+    while not (reports := disk.take_reports()):
         assert select.select([disk.descriptor], [], [], DEADLINE_S)[0], "the disk never reports"
     assert [report.task for report in reports] == [first]
     assert reports[0].error is not None
-    disk.forget()
+    disk.clear_failure()
     full.has_space.set()
     disk.submit([first], are_safe=True)
     assert finish_all(disk) == []
     assert store.log.end.zxid == first.segment.last_zxid
-    assert not disk.owed
+    assert not disk.deferred
 
 
 def commits(pace: Pace, *times_ms: float) -> list[bool]:
     """Whether the disk counts as quick after each."""
     found = []
     for time_ms in times_ms:
-        pace.took(time_ms)
-        found.append(pace.is_quick)
+        pace.record(time_ms)
+        found.append(pace.is_fast)
     return found
 
 

@@ -82,7 +82,7 @@ class World:
         member.start()
         checkpoints = SimpleNamespace(lock=threading.Lock(), go_on=lambda tree: None)
         self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoNeighbours())
-        self.client = self.replica.converse(("127.0.0.1", 1))
+        self.client = self.replica.open_connection(("127.0.0.1", 1))
         self.replica.receive(self.client, greeting())
         self.write_out()
         self.codes()
@@ -311,16 +311,16 @@ class Counting:
         self.batching = Batching(cast(StateMachine, self), self.carry_out)
 
     def ask(self, count: int) -> None:
-        self.replica.role.open_count += count
+        self.replica.role.unsealed_count += count
 
     def pass_on(self) -> None:
         self.effects, self.forwards = self.effects + self.forwards, []
 
     def flush(self) -> None:
         role: Any = self.replica.role
-        if role.open_count:
-            self.sealed.append(role.open_count)
-            role.open_count = 0
+        if role.unsealed_count:
+            self.sealed.append(role.unsealed_count)
+            role.unsealed_count = 0
             self.peer.in_flight_count += 1
 
     def carry_out(self) -> None:

@@ -161,7 +161,7 @@ async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(files.run)
         for count, members in enumerate((AGREED, OTHERS, OTHERS), 1):
-            files.agreed(members)
+            files.update(members)
             while len(asked) < count:
                 await trio.sleep(0.001)
         nursery.cancel_scope.cancel()
@@ -172,5 +172,5 @@ async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
 
 def test_a_server_that_was_removed_keeps_the_lines_that_it_can_start_with(zoo_cfg: Path) -> None:
     files = MemberFiles(zoo_cfg, 2, AGREED)
-    files.agreed(parse("\n".join((LINES[0], LINES[2], "version=10000000b"))))
+    files.update(parse("\n".join((LINES[0], LINES[2], "version=10000000b"))))
     assert files._members is None

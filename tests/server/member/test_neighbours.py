@@ -227,7 +227,7 @@ async def test_why_a_leader_turns_a_server_away_is_told_once_until_it_serves_aga
 ) -> None:
     caplog.set_level(logging.INFO)
     async with open_service(configs[1], lambda view: {}) as server:
-        handlers = server.company.others.handlers
+        handlers = server.cluster.peers.handlers
         for _ in range(3):
             handlers[Note](Note("server 2 was elected leader"))
             handlers[Look](Look("server 2: it knows an older configuration"))
@@ -294,7 +294,7 @@ async def test_who_is_waited_for_is_said(
         async with open_service(configs[1], lambda view: {}) as service, trio.open_nursery() as nursery:
             await nursery.start(service.run)
             await until(lambda: "unreachable servers: 2, 3" in caplog.text)
-            assert service.company.others.mode == "looking"
+            assert service.cluster.peers.mode == "looking"
             service.stop()
 
 
@@ -308,7 +308,7 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
         monkeypatch.setattr(neighbours, "_NO_LEADER_WARNING_MS", math.inf)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
-            others = third.company.others
+            others = third.cluster.peers
             assert isinstance(others, Neighbours)
             await until(lambda: "find out which is right" in others._last_failure)
             others._warn_at_ms = 0
@@ -331,7 +331,7 @@ async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
-            others = third.company.others
+            others = third.cluster.peers
             assert isinstance(others, Neighbours)
             await until(lambda: third.member.peer.leader_id == leader and others.links.reaches(leader))
             others._warn_at_ms = 0

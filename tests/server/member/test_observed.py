@@ -119,7 +119,7 @@ def forget_stat(service: Service, path: bytes) -> None:
 
 def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with Server(tmp_path, observe=voter.address) as server:
-        assert server.run(lambda service: service.company.others.mode) == "observer"
+        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
         wait_until(lambda: is_same(server, voter.ensemble))
 
         wrong = max(path for path in records(server) if not path.startswith(b"/zookeeper"))
@@ -244,7 +244,7 @@ def test_what_an_ensemble_says_of_its_members_need_not_make_sense(tmp_path: Path
     ensemble = Ensemble(9)
     ensemble.run(20)
     if text is None:
-        ensemble.trees[-1].forget(b"/zookeeper/config")
+        ensemble.trees[-1].remove(b"/zookeeper/config")
     else:
         ensemble.append(written.RECONFIG, written.set_data("/zookeeper/config", text, -1), 0)
     voter = Voter(ensemble)
@@ -309,7 +309,7 @@ def test_a_full_disk_keeps_no_client_waiting_and_loses_nothing(
         with voter.lock:
             voter.ensemble.run(20)
         wait_until(lambda: is_same(server, voter.ensemble))
-        assert server.run(lambda service: service.company.others.mode) == "observer"
+        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
         seen = records(server)
     is_full.clear()
     with Server(tmp_path, observe=voter.address) as server:

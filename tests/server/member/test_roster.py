@@ -53,9 +53,9 @@ class Agreement:
     ensemble_id: bytes | None = None
     adopted_epoch = 0
     has_lost_data = False
-    demanded_version = FIRST
-    wanted: Membership | None = None
-    is_in_history = False
+    required_version = FIRST
+    local_members: Membership | None = None
+    is_catching_up = False
 
     def __init__(self, config: Membership, pending: Membership | None, **facts: Any) -> None:
         self.config, self.pending_config = config, pending
@@ -71,7 +71,7 @@ def make(
     roster = Roster(
         cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.overruled.append, links.agreed.append
     )
-    roster.follow()
+    roster.refresh()
     return roster, peer, links
 
 
@@ -117,11 +117,11 @@ def test_members_of_the_past_move_no_door_while_a_leader_brings_the_server_in_st
 ) -> None:
     roster, peer, links = make()
     before = links.members
-    peer.is_in_history, peer.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
-    roster.follow()
+    peer.is_catching_up, peer.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
+    roster.refresh()
     assert (links.members, links.agreed, caplog.messages) == (before, [], [])
-    peer.is_in_history, peer.config = False, replace(OLD, version=0x200000000)
-    roster.follow()
+    peer.is_catching_up, peer.config = False, replace(OLD, version=0x200000000)
+    roster.refresh()
     assert (links.members, links.agreed, caplog.messages) == (before, [peer.config], [])
 
 
@@ -131,15 +131,15 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
 ) -> None:
     roster, peer, _ = make(replace(OLD, version=version))
     peer.config = parse("server.2=h2:2888:3888;2181")
-    roster.follow()
-    roster.follow()
+    roster.refresh()
+    roster.refresh()
     assert [record.levelno for record in caplog.records] == [logging.WARNING]
     assert f"not a member of the ensemble {since}" in caplog.text
 
 
 def test_agreement_hears_who_is_of_an_ensemble_already() -> None:
     _, peer, _ = make()
-    assert peer.elders == {3}
+    assert peer.established_peers == {3}
 
 
 def test_a_peer_port_that_moves_is_listened_at(
@@ -150,7 +150,7 @@ def test_a_peer_port_that_moves_is_listened_at(
     monkeypatch.setattr(boot, "open_peer_port", lambda config, me, old: listeners)
     roster, peer, links = make()
     peer.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
-    roster.follow()
+    roster.refresh()
     assert links.listeners is listeners and links.greeting.addresses == (("h1", 2999),)
     assert "this server now listens for other servers at h1:2999" in caplog.text
     assert links.clients == []
@@ -165,7 +165,7 @@ def test_a_port_that_cannot_be_moved_to_wants_a_restart(
     monkeypatch.setattr(boot, "open_peer_port", refuse)
     roster, peer, links = make()
     peer.config = parse("server.1=h1:2999:3888;2182\nserver.2=h2:2888:3888;2181")
-    roster.follow()
+    roster.refresh()
     assert links.listeners == []
     assert "restart the server to listen there. cannot listen there" in caplog.text
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]
@@ -174,12 +174,12 @@ def test_a_port_that_cannot_be_moved_to_wants_a_restart(
 def test_lines_that_count_are_listened_to_until_they_are_agreed_on() -> None:
     agreed = replace(OLD, version=1 << 32)
     lines = parse("server.1=h1:2888:3888;2181\nserver.2=new:2888:3888;2181")
-    roster, peer, links = make(agreed, wanted=lines)
+    roster, peer, links = make(agreed, local_members=lines)
     assert links.members[2] == [("new", 2888), ("h2", 2888)]
     assert links.overruled == links.agreed == []
-    peer.config, peer.wanted = replace(lines, version=2 << 32), None
-    roster.follow()
-    roster.follow()
+    peer.config, peer.local_members = replace(lines, version=2 << 32), None
+    roster.refresh()
+    roster.refresh()
     assert links.members[2] == [("new", 2888)]
     assert links.overruled == [OLD.members_crc]
     assert links.agreed == [peer.config]
@@ -189,5 +189,5 @@ def test_a_server_that_comes_back_elsewhere_moves(caplog: pytest.LogCaptureFixtu
     roster, peer, links = make()
     for lines in ("", "server.1=h1:2888:3888;2182\n"):
         peer.config = parse(f"{lines}server.2=h2:2888:3888;2181")
-        roster.follow()
+        roster.refresh()
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]

@@ -60,8 +60,8 @@ def test_the_time_until_a_server_is_in_step_is_told_of_what_it_was_then() -> Non
     member = CountingMember(1, "leader", Figures())
     seen = []
     for role in ({"leads": False}, {"leads": False, "votes": False}, {"leads": True}):
-        member.role_metrics.looks(100)
-        member.role_metrics.serves(130, **role)
+        member.role_metrics.on_looking(100)
+        member.role_metrics.on_serving(130, **role)
         seen.append((member.counted("follower_sync_time"), member.counted("observer_sync_time")))
     assert seen == [(1, 0), (1, 1), (1, 1)]
 

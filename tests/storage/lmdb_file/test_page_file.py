@@ -22,7 +22,7 @@ def file(tmp_path: Path) -> Path:
 def test_the_newer_meta_page_counts(file: Path) -> None:
     with PageFile(file) as found:
         assert content(opened(found)) == {b"a": b"new"}
-        assert found.troubles == []
+        assert found.problems == []
 
 
 @pytest.mark.parametrize("page", [0, 1])
@@ -34,7 +34,7 @@ def test_one_meta_page_can_be_done_without(file: Path, page: int) -> None:
     file.write_bytes(whole)
     with PageFile(file) as found:
         assert found.page_bytes == 4096
-        assert len(found.troubles) == 1
+        assert len(found.problems) == 1
         assert content(opened(found)) == {b"a": b"old" if page == newest else b"new"}
 
 

@@ -121,7 +121,7 @@ class MiniWorld:
 
     def _durable(self, segment: Segment) -> None:
         self.replica.commit_to(segment.last_zxid)
-        self.replica.settle()
+        self.replica.resume_clients()
         self.history.applied(1, segment, self.agenda.now_us)
         self.history.digest(1, segment.last_zxid, self.replica.tree.digest)
         self.history.queued(1, "outstanding writes", self.replica.role.outstanding_count, 20_000)

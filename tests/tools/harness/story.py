@@ -193,7 +193,7 @@ class Teller:
         request, tree = HistoryRequest(kind, zxid, path), self.story.tree
         past = HistoryReader(Recollection(self.history), lambda: tree)
         asked = Question(request, HistoryAsker(self.channel.identities), tree.zxid)
-        return self.answer(self.ask(HISTORY, request), tree.zxid, *past.answer(asked))
+        return self.answer(self.ask(HISTORY, request), tree.zxid, *past.execute(asked))
 
     def sync(self, zxid: int | None = None) -> Call:
         call = self.ask(Opcode.SYNC, PathRequest(b"/"))

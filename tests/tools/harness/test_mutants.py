@@ -77,8 +77,8 @@ def _events_behind_the_answers(patch: Patch) -> None:
         held.clear()
         once(self)
 
-    original = Conversation.tell
-    patch.setattr(Conversation, "tell", tell)
+    original = Conversation.send_event
+    patch.setattr(Conversation, "send_event", tell)
     patch.setattr(MiniWorld, "settle", settle)
 
 
@@ -106,13 +106,13 @@ def _an_ephemeral_under_way_forgotten(patch: Patch) -> None:
 
 
 def _sequence_numbers_from_the_count_of_children(patch: Patch) -> None:
-    look = Outstanding.look
+    look = Outstanding.get
 
     def forgetful(self: Outstanding, path: bytes) -> Any:
         found = look(self, path)
         return None if found is None else found._replace(created=found.num_children)
 
-    patch.setattr(Outstanding, "look", forgetful)
+    patch.setattr(Outstanding, "get", forgetful)
 
 
 def _a_multi_that_checks_nothing(patch: Patch) -> None:
@@ -124,7 +124,7 @@ def _permissions_that_nobody_checks(patch: Patch) -> None:
 
 
 def _a_read_at_the_wrong_zxid(patch: Patch) -> None:
-    patch.setattr(Conversation, "answer", _answer_one_late(Conversation.answer))
+    patch.setattr(Conversation, "reply", _answer_one_late(Conversation.reply))
 
 
 def _answer_one_late(original: Any) -> Any:

@@ -105,7 +105,7 @@ def test_the_compiled_passes_take_part_and_change_nothing(monkeypatch: pytest.Mo
     propose_set = Leading.propose_set
 
     def counting(leading: Leading, *arguments: Any) -> Any:
-        in_python.append(leading.replica.passes is None)
+        in_python.append(leading.replica.extension is None)
         return propose_set(leading, *arguments)
 
     monkeypatch.setattr(Leading, "propose_set", counting)

@@ -59,7 +59,7 @@ class Net:
         self.sent = [item for item in self.sent if item[0] > self.now_ms]
         self.dice.shuffle(due)
         for _, to, what in due:
-            self.hosts[to].election.heard(what, self.now_ms)
+            self.hosts[to].election.receive_vote(what, self.now_ms)
         for host in self.hosts.values():
             host.election.tick(self.now_ms)
             self._afterwards(host)
@@ -91,7 +91,7 @@ class Net:
             host.election.establish(host.epoch)
         if holds:
             host.waiting_since_ms = self.now_ms
-        elif host.election.futile() or self.now_ms - host.waiting_since_ms > PATIENCE_MS:
+        elif host.election.failure_reason() or self.now_ms - host.waiting_since_ms > PATIENCE_MS:
             host.look(self.now_ms)
 
     @property

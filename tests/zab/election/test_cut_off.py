@@ -17,7 +17,7 @@ def tick_for(election: Voting, duration_ms: int) -> None:
 
 def test_who_hears_no_quorum_takes_its_vote_for_itself_back_in_a_new_round() -> None:
     election = looking(5, FIVE)
-    election.heard(vote(1, 5), 10)
+    election.receive_vote(vote(1, 5), 10)
     tick_for(election, 3_000)
     said = told(election)[1]
     assert (said.adopted_epoch, said.round, election.state) == (-1, 2, LOOKING)
@@ -25,9 +25,9 @@ def test_who_hears_no_quorum_takes_its_vote_for_itself_back_in_a_new_round() -> 
 
 def test_it_stands_again_once_it_hears_a_quorum() -> None:
     election = looking(5, FIVE)
-    election.heard(vote(1, 5), 10)
+    election.receive_vote(vote(1, 5), 10)
     tick_for(election, 3_000)
-    election.heard(vote(2, 4, round=2), 3_000)
+    election.receive_vote(vote(2, 4, round=2), 3_000)
     said = told(election)[2]
     assert (said.leader, said.adopted_epoch, said.round) == (5, 0, 2)
 
@@ -35,13 +35,13 @@ def test_it_stands_again_once_it_hears_a_quorum() -> None:
 def test_who_hears_no_quorum_joins_the_round_of_others_without_standing() -> None:
     election = looking(5, FIVE)
     tick_for(election, 3_000)
-    election.heard(vote(1, 3, round=7), 3_000)
+    election.receive_vote(vote(1, 3, round=7), 3_000)
     assert told(election)[1].leader == 3
 
 
 def test_a_leader_whose_followers_are_not_heard_is_taken_at_its_word_after_a_while() -> None:
     election = looking(4, FIVE)
-    election.heard(vote(5, 5, state=LEADING, round=3, epoch=2), 10)
+    election.receive_vote(vote(5, 5, state=LEADING, round=3, epoch=2), 10)
     assert election.decision is None
     tick_for(election, 3_000)
     assert election.decision is not None and election.decision.leader == 5
@@ -49,6 +49,6 @@ def test_a_leader_whose_followers_are_not_heard_is_taken_at_its_word_after_a_whi
 
 def test_of_a_leader_that_is_not_heard_itself_a_follower_says_nothing_that_counts() -> None:
     election = looking(4, FIVE)
-    election.heard(vote(1, 5, state=FOLLOWING, round=3, epoch=2), 10)
+    election.receive_vote(vote(1, 5, state=FOLLOWING, round=3, epoch=2), 10)
     tick_for(election, 3_000)
     assert election.decision is None

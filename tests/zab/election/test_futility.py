@@ -16,31 +16,31 @@ def decided(server_id: int) -> Voting:
 
 def test_a_leader_without_enough_supporters_waits_in_vain() -> None:
     leader = decided(5)
-    assert leader.futile() is None
-    leader.heard(vote(1, 1, round=2), 0)
-    leader.heard(vote(2, 4, state=FOLLOWING, round=1), 0)
-    leader.heard(vote(3, 5, round=1), 0)
-    assert leader.futile() is None
-    leader.heard(vote(4, 4, state=LEADING, round=1), 0)
-    assert leader.futile() == "these servers no longer vote for this one: 1, 2, 4"
+    assert leader.failure_reason() is None
+    leader.receive_vote(vote(1, 1, round=2), 0)
+    leader.receive_vote(vote(2, 4, state=FOLLOWING, round=1), 0)
+    leader.receive_vote(vote(3, 5, round=1), 0)
+    assert leader.failure_reason() is None
+    leader.receive_vote(vote(4, 4, state=LEADING, round=1), 0)
+    assert leader.failure_reason() == "these servers no longer vote for this one: 1, 2, 4"
 
 
 def test_a_supporter_that_comes_back_counts_again() -> None:
     leader = decided(5)
     for n in (1, 2, 3):
-        leader.heard(vote(n, n, round=2), 0)
-    assert leader.futile() is not None
-    leader.heard(vote(3, 5, state=FOLLOWING, round=1), 0)
-    assert leader.futile() is None
+        leader.receive_vote(vote(n, n, round=2), 0)
+    assert leader.failure_reason() is not None
+    leader.receive_vote(vote(3, 5, state=FOLLOWING, round=1), 0)
+    assert leader.failure_reason() is None
 
 
 def test_a_follower_whose_leader_looks_again_waits_in_vain() -> None:
     follower = decided(1)
-    follower.heard(vote(2, 2, round=2), 0)
-    follower.heard(vote(5, 5, round=1), 0)
-    assert follower.futile() is None
-    follower.heard(vote(5, 5, round=2), 0)
-    assert follower.futile() == "server 5 does not lead"
+    follower.receive_vote(vote(2, 2, round=2), 0)
+    follower.receive_vote(vote(5, 5, round=1), 0)
+    assert follower.failure_reason() is None
+    follower.receive_vote(vote(5, 5, round=2), 0)
+    assert follower.failure_reason() == "server 5 does not lead"
 
 
 def test_a_follower_whose_leader_has_found_a_better_one_waits_in_vain() -> None:
@@ -49,15 +49,15 @@ def test_a_follower_whose_leader_has_found_a_better_one_waits_in_vain() -> None:
     elections[1].tick(100)
     follower = elections[1]
     assert follower.decision is not None and follower.decision.leader == 2
-    follower.heard(vote(2, 1, epoch=1, zxid=5), 0)
-    assert follower.futile() is None
-    follower.heard(vote(2, 3, epoch=1, zxid=5), 0)
-    assert follower.futile() == "server 2 does not lead"
+    follower.receive_vote(vote(2, 1, epoch=1, zxid=5), 0)
+    assert follower.failure_reason() is None
+    follower.receive_vote(vote(2, 3, epoch=1, zxid=5), 0)
+    assert follower.failure_reason() == "server 2 does not lead"
 
 
 def test_who_is_established_or_looks_waits_for_nobody() -> None:
     follower = decided(1)
     follower.establish(1)
-    follower.heard(vote(5, 5, round=2), 0)
-    assert follower.futile() is None
-    assert looking(1, members(5)).futile() is None
+    follower.receive_vote(vote(5, 5, round=2), 0)
+    assert follower.failure_reason() is None
+    assert looking(1, members(5)).failure_reason() is None

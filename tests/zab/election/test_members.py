@@ -15,14 +15,14 @@ def test_an_observer_learns_the_result_and_its_votes_count_for_nothing() -> None
     assert set(told(observer)) == {1, 2, 3}
     voter = looking(1, config)
     told(voter)
-    voter.heard(vote(4, 4, round=8, epoch=9), 0)
+    voter.receive_vote(vote(4, 4, round=8, epoch=9), 0)
     assert voter.round == 1
     assert told(voter) == {4: vote(1, 1)}
-    voter.heard(vote(3, 3, round=1), 0)
+    voter.receive_vote(vote(3, 3, round=1), 0)
     assert told(voter)[2].leader == 3
-    observer.heard(vote(1, 1, round=3), 0)
-    observer.heard(vote(3, 3, state=LEADING, round=3, epoch=2), 0)
-    observer.heard(vote(2, 3, state=FOLLOWING, round=3, epoch=2), 0)
+    observer.receive_vote(vote(1, 1, round=3), 0)
+    observer.receive_vote(vote(3, 3, state=LEADING, round=3, epoch=2), 0)
+    observer.receive_vote(vote(2, 3, state=FOLLOWING, round=3, epoch=2), 0)
     assert observer.decision is not None and observer.decision.leader == 3
     assert observer.state == OBSERVING
 
@@ -42,9 +42,9 @@ def test_observers_are_told_as_soon_as_a_leader_is_established() -> None:
 def test_a_stranger_who_looks_is_told_of_the_leader() -> None:
     elections = {n: looking(n, members(3)) for n in (1, 2, 3)}
     deliver(elections, 0)
-    elections[3].heard(vote(77, 77, round=50), 0)
+    elections[3].receive_vote(vote(77, 77, round=50), 0)
     assert told(elections[3]) == {77: vote(3, 3, state=LEADING)}
-    assert elections[3].futile() is None
+    assert elections[3].failure_reason() is None
 
 
 def test_while_a_change_is_pending_quorums_of_both_configurations_must_agree() -> None:
@@ -53,33 +53,33 @@ def test_while_a_change_is_pending_quorums_of_both_configurations_must_agree() -
     election.configure(old, new)
     election.start(0, 1, 1)
     assert set(told(election)) == {1, 2, 4, 5}
-    election.heard(vote(1, 3, epoch=1, zxid=1), 0)
-    election.heard(vote(2, 3, epoch=1, zxid=1), 0)
+    election.receive_vote(vote(1, 3, epoch=1, zxid=1), 0)
+    election.receive_vote(vote(2, 3, epoch=1, zxid=1), 0)
     assert election.next_due_ms == 200 + 3 * 200 // 16
-    election.heard(vote(4, 3, epoch=1, zxid=1), 10)
+    election.receive_vote(vote(4, 3, epoch=1, zxid=1), 10)
     assert election.next_due_ms == 110
 
 
 def test_votes_of_those_who_left_the_configuration_count_no_longer() -> None:
     election = looking(1, members(3))
-    election.heard(vote(2, 1), 0)
+    election.receive_vote(vote(2, 1), 0)
     assert election.next_due_ms == 100
     election.configure(parse("server.1=h1:1:2\nserver.3=h3:1:2"))
     assert election.next_due_ms != 100
-    election.heard(vote(2, 1), 0)
+    election.receive_vote(vote(2, 1), 0)
     assert election.next_due_ms != 100
-    election.heard(vote(3, 1), 0)
+    election.receive_vote(vote(3, 1), 0)
     assert election.state == LEADING
 
 
 def test_two_servers_with_one_id_are_noticed() -> None:
-    complaint = looking(1, members(3)).heard(vote(1, 2), 0)
+    complaint = looking(1, members(3)).receive_vote(vote(1, 2), 0)
     assert complaint is not None and "another server sends votes with this server's id" in complaint
 
 
 def test_an_impossible_round_is_not_joined() -> None:
     election = looking(1, members(3))
-    complaint = election.heard(vote(2, 2, round=ROUND_MAX + 1), 0)
+    complaint = election.receive_vote(vote(2, 2, round=ROUND_MAX + 1), 0)
     assert complaint is not None and "impossible round" in complaint
     assert election.round == 1
 
@@ -87,7 +87,7 @@ def test_an_impossible_round_is_not_joined() -> None:
 def test_votes_for_nobody_are_no_votes() -> None:
     election = looking(1, members(3))
     told(election)
-    election.heard(vote(3, 0, epoch=-1), 0)
+    election.receive_vote(vote(3, 0, epoch=-1), 0)
     assert told(election) == {3: vote(1, 1)}
     assert election.decision is None
 
@@ -108,7 +108,7 @@ def test_a_voter_that_does_not_know_yet_that_it_is_one_gives_the_vote_that_other
 def test_an_observer_does_not_stand() -> None:
     observer = looking(4, members(3, 1), 9, 99)
     assert told(observer)[1].adopted_epoch == -1
-    observer.heard(vote(1, 1, epoch=1), 0)
+    observer.receive_vote(vote(1, 1, epoch=1), 0)
     assert told(observer)[2].leader == 1
 
 
@@ -139,29 +139,29 @@ def test_who_does_not_know_all_voters_waits_for_what_they_say() -> None:
     deliver({4: elections[4], 1: elections[1]}, 0)
     # It has heard of the fourth, so the third's vote for itself is not the end of it.
     elections[1].start(0, 1, 4)
-    elections[1].heard(vote(3, 3, round=2, epoch=1, zxid=5), 0)
+    elections[1].receive_vote(vote(3, 3, round=2, epoch=1, zxid=5), 0)
     assert elections[1].decision is None
-    elections[1].heard(vote(3, 4, round=2, epoch=1, zxid=5), 0)
+    elections[1].receive_vote(vote(3, 4, round=2, epoch=1, zxid=5), 0)
     elections[1].tick(100)
     assert elections[1].decision is not None and elections[1].decision.leader == 4
 
 
 def test_who_knows_the_new_leader_by_its_word_and_its_followers_only_joins_it() -> None:
     election = looking(1, members(3))
-    election.heard(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
+    election.receive_vote(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
     assert election.decision is None
-    election.heard(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
+    election.receive_vote(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
     assert election.decision is not None and election.decision.leader == 4
 
 
 def test_a_leader_that_only_its_followers_know_is_told_once_who_looks() -> None:
     election = looking(1, members(3))
     told(election)
-    election.heard(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
+    election.receive_vote(vote(3, 4, state=FOLLOWING, round=3, epoch=2), 0)
     assert told(election) == {4: vote(1, 1)}
-    election.heard(vote(2, 4, state=FOLLOWING, round=3, epoch=2), 0)
+    election.receive_vote(vote(2, 4, state=FOLLOWING, round=3, epoch=2), 0)
     assert told(election) == {}
-    election.heard(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
+    election.receive_vote(vote(4, 4, state=LEADING, round=3, epoch=2), 0)
     assert election.decision is not None and election.decision.leader == 4
 
 
@@ -174,7 +174,7 @@ def test_servers_that_cannot_convince_each_other_do_not_go_on_about_it() -> None
             sent += len(gossip)
             for to, what in gossip:
                 if to == hearer.server_id:
-                    hearer.heard(what, 0)
+                    hearer.receive_vote(what, 0)
     assert sent < 20
 
 
@@ -182,7 +182,7 @@ def test_strangers_that_are_answered_are_few() -> None:
     election = looking(1, members(3))
     told(election)
     for stranger in range(100, 400):
-        election.heard(vote(stranger, stranger), 0)
+        election.receive_vote(vote(stranger, stranger), 0)
     assert len(told(election)) == GUESTS_MAX
     election.tick(10_000)
     assert len(told(election)) == GUESTS_MAX + 2

@@ -68,8 +68,8 @@ def test_nobody_waits_for_a_server_whose_connection_broke() -> None:
 def test_a_server_believed_gone_counts_again_once_it_speaks() -> None:
     election = looking(1, members(3))
     election.start(0, 0, 0, gone={3})
-    election.heard(vote(3, 1, round=1), 0)
-    election.heard(vote(2, 1, round=2), 0)
+    election.receive_vote(vote(3, 1, round=1), 0)
+    election.receive_vote(vote(2, 1, round=2), 0)
     assert election.decision is None
     assert election.next_due_ms == 100
 
@@ -106,16 +106,16 @@ def test_a_server_of_weight_zero_is_never_elected() -> None:
 def test_a_server_of_weight_zero_is_elected_by_those_who_know_a_newer_configuration() -> None:
     """It would not stand by ours; so it has another weight in a change that is in its log, and not in this one."""
     election = looking(1, members(3, 0, "group.1=1:2:3\nweight.3=0"))
-    election.heard(vote(2, 3, zxid=9), 0)
+    election.receive_vote(vote(2, 3, zxid=9), 0)
     assert told(election)[2].leader == 3
-    election.heard(vote(3, 3, zxid=9), 0)
+    election.receive_vote(vote(3, 3, zxid=9), 0)
     assert election.decision is not None and election.decision.leader == 3
 
 
 def test_a_leader_of_weight_zero_that_a_quorum_follows_is_followed() -> None:
     election = looking(1, members(3, 0, "group.1=1:2:3\nweight.3=0"))
-    election.heard(vote(3, 3, state=LEADING, round=4, epoch=2), 0)
-    election.heard(vote(2, 3, state=FOLLOWING, round=4, epoch=2), 0)
+    election.receive_vote(vote(3, 3, state=LEADING, round=4, epoch=2), 0)
+    election.receive_vote(vote(2, 3, state=FOLLOWING, round=4, epoch=2), 0)
     assert election.decision is not None and election.decision.leader == 3
 
 
@@ -137,9 +137,9 @@ def test_a_designated_successor_that_is_no_voter_is_passed_over() -> None:
 
 def test_a_later_round_is_joined_and_begun_with_the_first_vote() -> None:
     election = looking(1, members(5), 3, 3)
-    election.heard(vote(2, 2, epoch=4), 0)
+    election.receive_vote(vote(2, 2, epoch=4), 0)
     assert told(election)[3].leader == 2
-    election.heard(vote(3, 3, round=6, epoch=3, zxid=1), 0)
+    election.receive_vote(vote(3, 3, round=6, epoch=3, zxid=1), 0)
     assert election.round == 6
     assert told(election)[2] == vote(1, 1, round=6, epoch=3, zxid=3)
 
@@ -148,7 +148,7 @@ def test_a_vote_of_an_earlier_round_is_answered_and_not_counted() -> None:
     election = looking(1, members(3))
     election.start(0, 0, 0)
     told(election)
-    election.heard(vote(2, 2, round=1, epoch=9), 0)
+    election.receive_vote(vote(2, 2, round=1, epoch=9), 0)
     assert told(election) == {2: vote(1, 1, round=2)}
     assert election.next_due_ms == 200 + 200 // 16
 
@@ -156,15 +156,15 @@ def test_a_vote_of_an_earlier_round_is_answered_and_not_counted() -> None:
 def test_a_worse_vote_is_answered_with_the_better_one() -> None:
     election = looking(3, members(3))
     told(election)
-    election.heard(vote(1, 1), 0)
+    election.receive_vote(vote(1, 1), 0)
     assert told(election) == {1: vote(3, 3)}
 
 
 def test_overtaken_votes_do_not_take_back_better_ones() -> None:
     election = looking(3, members(3))
-    election.heard(vote(1, 3), 0)
-    election.heard(vote(1, 1), 0)
-    election.heard(vote(2, 3), 0)
+    election.receive_vote(vote(1, 3), 0)
+    election.receive_vote(vote(1, 1), 0)
+    election.receive_vote(vote(2, 3), 0)
     assert election.state == LEADING
 
 

@@ -42,4 +42,4 @@ def deliver(elections: dict[int, Voting], now_ms: int) -> None:
             election.gossip.clear()
         for to, what in gossip:
             if to in elections:
-                assert elections[to].heard(what, now_ms) is None
+                assert elections[to].receive_vote(what, now_ms) is None

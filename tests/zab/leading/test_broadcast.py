@@ -117,7 +117,7 @@ def test_what_a_learner_comes_back_with_may_be_what_a_quorum_waited_for() -> Non
     script = leading(2)
     made = script.propose()
     script.disk_all()
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.join(2, promised=1)
     script.ack_epoch(2, -1, E1 + 1, made.crc)
     assert script.all(fx.Committed) == []

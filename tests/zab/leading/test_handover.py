@@ -53,7 +53,7 @@ def test_handing_over_waits_for_one_that_can_take_over_and_happens_once() -> Non
     script = leading(2)
     script.receive(2, m.Pong(m.PONG, 0, 0, ()))
     script.join(3)
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.role.hand_over()
     assert script.core.leaving is None
     script.join(2)

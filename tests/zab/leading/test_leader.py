@@ -31,7 +31,7 @@ def test_who_does_not_fit_is_refused_in_words(join: m.Join, reason: str) -> None
     (answer,) = script.receive(2, join)
     assert isinstance(answer, m.Refusal) and reason in answer.reason
     assert reason in (script.hung_up(20) or "")
-    assert script.role.handles() == []
+    assert script.role.handlers() == []
 
 
 def test_a_server_that_dials_anew_replaces_its_old_link() -> None:
@@ -39,12 +39,12 @@ def test_a_server_that_dials_anew_replaces_its_old_link() -> None:
     script.role.accept(21)
     script.role.received(21, m.Join(m.JOIN, m.VERSION, 2, ENSEMBLE, 1, 0))
     assert script.hung_up(20) == "server 2 has connected again"
-    assert [handle.link for handle in script.role.handles()] == [21]
+    assert [handle.link for handle in script.role.handlers()] == [21]
     script.take()
     script.role.received(20, ack(0))
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     assert script.take() == [], "nothing of the old link is believed"
-    assert [handle.link for handle in script.role.handles()] == [21]
+    assert [handle.link for handle in script.role.handlers()] == [21]
 
 
 def test_a_second_join_on_a_link_is_refused() -> None:
@@ -94,7 +94,7 @@ def test_what_a_server_had_adopted_counts_on_when_its_link_breaks() -> None:
         script.ack_epoch(server_id)
     script.disk_all()
     script.receive(2, new_leader_ack())
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     assert not script.role.is_established
     script.receive(3, new_leader_ack())
     assert script.role.is_established

@@ -30,7 +30,7 @@ def test_a_leader_without_a_quorum_of_living_voters_steps_down() -> None:
 
 def test_broken_links_end_leadership_within_a_tick() -> None:
     script = leading(2)
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.pass_ms(1_900)
     assert script.core.leaving is None
     script.pass_ms(100)

@@ -98,7 +98,7 @@ def test_another_history_at_the_same_zxid_is_refused_and_never_cut() -> None:
 def test_a_rejoining_follower_ahead_of_the_leaders_own_disk_keeps_what_it_has() -> None:
     script = LeaderScript(*CHAIN, promised=2, adopted=2).lead(2)
     first, second = script.propose(), script.propose()
-    script.role.broke(20)
+    script.role.on_link_broken(20)
     script.join(2, promised=3)
     answers = script.ack_epoch(2, -1, first.last_zxid, first.crc)
     assert answers == [

@@ -24,7 +24,7 @@ def test_a_learner_joins_with_its_promise_and_its_ensemble() -> None:
 def test_a_leader_that_is_not_there_yet_is_dialled_again_and_given_up_after_a_tick() -> None:
     script = LearnerScript().begin()
     for attempt in range(1, 4):
-        script.role.broke(-attempt)
+        script.role.on_link_broken(-attempt)
         script.pass_ms(300)
         assert script.all(fx.Dial)[-1].link == -attempt - 1
     assert script.core.leaving is None
@@ -36,7 +36,7 @@ def test_an_attempt_to_reach_the_leader_says_when_it_ends_or_is_made_again() -> 
     script = LearnerScript().begin()
     began_ms = script.core.now_ms
     assert script.role.next_due_ms == began_ms + script.core.settings.tick_ms
-    script.role.broke(LINK)
+    script.role.on_link_broken(LINK)
     again_ms = script.role.next_due_ms
     assert again_ms is not None and began_ms < again_ms < began_ms + script.core.settings.tick_ms
     script.pass_ms(again_ms - began_ms)
@@ -51,7 +51,7 @@ def test_another_server_at_the_leaders_address_is_not_followed() -> None:
 
 def test_a_dial_that_was_given_up_is_not_used() -> None:
     script = LearnerScript().begin()
-    script.role.broke(LINK)
+    script.role.on_link_broken(LINK)
     script.take()
     script.role.dialled(LINK, 3)
     assert script.take() == []
@@ -60,13 +60,13 @@ def test_a_dial_that_was_given_up_is_not_used() -> None:
 def test_messages_of_an_earlier_link_are_not_believed() -> None:
     script = joining()
     script.role.received(LINK - 7, new_epoch(9))
-    script.role.broke(LINK - 7)
+    script.role.on_link_broken(LINK - 7)
     assert script.take() == [] and script.core.leaving is None
 
 
 def test_a_link_that_breaks_ends_the_role_and_nobody_waits_for_the_leaders_vote() -> None:
     script = joining()
-    script.role.broke(LINK)
+    script.role.on_link_broken(LINK)
     assert script.core.leaving == "the link to the leader, server 3, broke"
     assert script.core.gone == {3}
 

@@ -93,7 +93,7 @@ def test_the_only_voter_lets_clients_read_before_its_full_disk_has_taken_the_epo
     for _ in range(2):  # at the second time the disk has taken a probe, and no more
         leader.call("failed", leader.pending_disk.popleft(), True, "no space left")
         assert leader.peer.role == messages.LEADING
-        assert leader.peer.only_reads and not leader.peer.can_propose and not leader.peer.takes_part
+        assert leader.peer.is_read_only and not leader.peer.can_propose and not leader.peer.takes_part
         world.run(60_000)
         assert world[2].peer.role == messages.LOOKING and not leader.pending_disk
         leader.call("disk_ok")

@@ -90,7 +90,7 @@ class Desk:
         incoming = self.store.begin_incoming()
         rows = list(writer.tree.records.items())
         for at in range(0, len(rows), _ROWS):
-            incoming.put_for_good(rows[at : at + _ROWS])
+            incoming.put_incoming(rows[at : at + _ROWS])
         mark = Mark(writer.tree.zxid, writer.tree.digest, writer.crc, restarts_log=True)
         incoming.finish(mark, dict(writer.tree.sessions))
         self.store.install(incoming)
@@ -149,7 +149,7 @@ def _installs(desk: Desk) -> None:
     for _ in range(2):
         other = desk.writer.fork()
         other.group(3)
-        desk.store.begin_incoming().put_for_good(list(other.tree.records.items()))
+        desk.store.begin_incoming().put_incoming(list(other.tree.records.items()))
         desk.store.begin_incoming().abandon()
         other.group(3)
         desk.install(other.arrived())

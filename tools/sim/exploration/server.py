@@ -146,20 +146,20 @@ class SmallServer:
         self._tell("wrote", self.server_id, before, self.disk.seen())
         if gone:
             self._tell("dropped", self.server_id, gone)
-        self._peer.done(effect)
+        self._peer.on_disk_done(effect)
 
     def lead(self, event: ServerEvent) -> None:
         """An election ends with this server as its leader."""
         self._begin_to_look()
         for other in self._others():
-            self._peer.heard(Vote(VOTE, other, LOOKING, self.round, self.server_id, limits.EPOCH_MAX, 0, 0))
+            self._peer.on_vote(Vote(VOTE, other, LOOKING, self.round, self.server_id, limits.EPOCH_MAX, 0, 0))
 
     def follow(self, event: ServerEvent) -> None:
         """It is told that another server leads."""
         self._begin_to_look()
         for other in self._others():
             state = LEADING if other == event.server_id else FOLLOWING
-            self._peer.heard(Vote(VOTE, other, state, 1, event.server_id, limits.EPOCH_MAX, 0, 0))
+            self._peer.on_vote(Vote(VOTE, other, state, 1, event.server_id, limits.EPOCH_MAX, 0, 0))
 
     def give_up(self, event: ServerEvent) -> None:
         """Time limits pass: nobody was heard of."""
@@ -171,22 +171,22 @@ class SmallServer:
     def accepted(self, event: ServerEvent) -> None:
         """Another server's link."""
         self.links = event.link
-        self._peer.accepted(event.link)
+        self._peer.on_accepted(event.link)
 
     def dialled(self, event: ServerEvent) -> None:
         """Its own link stands."""
-        self._peer.dialled(event.link, event.server_id)
+        self._peer.on_dialled(event.link, event.server_id)
 
     def broke(self, event: ServerEvent) -> None:
         """A link has ended."""
-        self._peer.broke(event.link)
+        self._peer.on_link_broken(event.link)
 
     def receive(self, event: ServerEvent) -> None:
         """A message has come."""
         assert event.message is not None
         if isinstance(event.message, NewLeader):
             self.initial = (event.message.last_zxid, event.message.last_crc)
-        self._peer.received(event.link, event.message)
+        self._peer.on_message(event.link, event.message)
 
     def propose(self, event: ServerEvent) -> None:
         """The leader proposes a segment that nobody else could; with `voters`, a new configuration."""
@@ -319,7 +319,7 @@ class SmallServer:
         self.out.append(Sent(link, SnapshotBegin(SNAPSHOT_BEGIN, *start, 0)))
         self.out.append(Sent(link, SnapshotRows(SNAPSHOT_ROWS, self.disk.rows())))
         self.out.append(Sent(link, SnapshotEnd(SNAPSHOT_END, ())))
-        self._peer.snapshot_sent(link, *start)
+        self._peer.on_snapshot_sent(link, *start)
 
     def summary(self) -> ServerSummary:
         """For the world."""

@@ -149,7 +149,7 @@ def wakes_everybody(patches: Patches) -> None:
     async def watch_the_way(self: Claim, own: Any, ahead: list[Any], blocker: Any) -> Any:
         return await original(self, own, ahead, ahead[0])
 
-    original = patches.set(Claim, "_watch_the_way", watch_the_way)
+    original = patches.set(Claim, "_watch_blockers", watch_the_way)
 
 
 # --- time -----------------------------------------------------------------------------------------
@@ -197,7 +197,7 @@ def writes_unguarded(patches: Patches) -> None:
 
     def transaction(self: Held) -> Any:
         self.check()
-        return Operations(self._term._session, self._term.client._chroot, self._term._session.watches).transaction()
+        return Operations(self._lease._session, self._lease.client._chroot, self._lease._session.watches).transaction()
 
     patches.set(Held, "transaction", transaction)
 

@@ -73,7 +73,7 @@ def counts_by_old_members(patches: Patches) -> None:
         wrong: str | None = original(self, vote._replace(config_version=0), now_ms)
         return wrong
 
-    original = patches.set(Voting, "heard", heard)
+    original = patches.set(Voting, "receive_vote", heard)
 
 
 @exhibit(
@@ -323,7 +323,7 @@ def answers_exchanged(patches: Patches) -> None:
         proposals: list[Proposal] = original(self, txns, claims)
         return proposals
 
-    original = patches.set(Learning, "claim", claim)
+    original = patches.set(Learning, "match_proposals", claim)
 
 
 @exhibit(
@@ -367,7 +367,7 @@ def lowered_in_name(patches: Patches) -> None:
     release before could not count on."""
 
     patches.set(Reconfiguration, "_has_overflowed", lambda self: False)
-    patches.set(Reconfiguration, "hindrances", lambda self: ())
+    patches.set(Reconfiguration, "downgrade_blockers", lambda self: ())
 
 
 @exhibit(

@@ -121,9 +121,9 @@ class ProgramWorld(ServingWorld):
             if feed.is_open and feed.gap is not None:
                 piece = files.next_piece(feed.gap, replica)
                 self.counts["mirrors resumed from the log"] += piece is not None
-                replica.mirrors.recalled(feed, piece)
+                replica.mirrors.on_gap_read(feed, piece)
 
-        replica.mirrors.recall = lambda feed: self.agenda.call_in(_RECALL_US, node.post, life, recall, feed)
+        replica.mirrors.read_gap = lambda feed: self.agenda.call_in(_RECALL_US, node.post, life, recall, feed)
         return host
 
     def is_told(self, message: object) -> bool:

@@ -147,7 +147,7 @@ class Courses:
         old, voters = moment.old, len(moment.old.voters)
         for number, successor in enumerate(moment.successors):
             part, link = successor.part, old.links[voters + number]
-            if part.asks and link is not None and QUESTION not in link.up and ANSWER not in link.down:
+            if part.needs_barrier and link is not None and QUESTION not in link.up and ANSWER not in link.down:
                 yield Happening("ask", number)
             if part.to_watch:
                 for voter in held(voters):

@@ -40,7 +40,7 @@ class Guests:
 
     def accepted(self, door: int) -> None:
         """Somebody has come."""
-        conversation = self._replica.converse(("10.0.0.1", _FIRST_PORT + door % _PORTS))
+        conversation = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + door % _PORTS))
         self._by_door[door] = conversation
         self._door_of[conversation] = door
 
@@ -63,7 +63,7 @@ class Guests:
         if conversation is not None:
             del self._door_of[conversation]
             self._held.pop(conversation, None)
-            conversation.lost()
+            conversation.on_socket_closed()
 
     def flush(self) -> None:
         """Send what there is, and go on with input that waited for it."""

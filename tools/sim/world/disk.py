@@ -238,7 +238,7 @@ class SimulatedDisk:
             self._begin()
 
     def go_over(self, version: int, overflowed_zxid: int, *, is_ending: bool = False) -> None:
-        """As `storage.store.Store.go_over`."""
+        """As `storage.store.Store.set_version`."""
         overflowed_zxid = max(self.overflowed_zxid, overflowed_zxid)
         if version == FIRST < self.ensemble_version and overflowed_zxid > self.log.start[0]:
             if is_ending and self.checkpoint is not None and overflowed_zxid <= self.checkpoint.zxid:

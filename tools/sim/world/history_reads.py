@@ -38,7 +38,7 @@ class Recollection:
         self._states: States | None = None
         self._learned = 0
 
-    def newest(self, end_zxid: int) -> NoReturn:
+    def source_up_to(self, end_zxid: int) -> NoReturn:
         """See `Memory`, also for what follows."""
         raise StorageError("nobody asks here how far history reaches")
 
@@ -50,7 +50,7 @@ class Recollection:
         self._learned = len(self._history.txns)
         return self._states.at(zxid)
 
-    def demand_sound(self, view: TreeState) -> None:
+    def check_intact(self, view: TreeState) -> None:
         pass
 
     def crc_at(self, view: TreeState) -> int:
@@ -109,11 +109,11 @@ class Remembering:
     def __init__(self, replica: Replica, recollection: Recollection) -> None:
         self._past = HistoryReader(recollection, lambda: replica.tree)
         self._waiting: deque[tuple[Lookup, Question]] = deque()
-        replica.remember = lambda recall: self._waiting.append((recall, question_of(replica, recall)))
+        replica.read_history = lambda recall: self._waiting.append((recall, question_of(replica, recall)))
 
     def tick(self) -> None:
         """Answer what waits; the clients' conversations have something to say then."""
         while self._waiting:
             recall, question = self._waiting.popleft()
             if recall.is_wanted:
-                recall.answer(*self._past.answer(question))
+                recall.reply(*self._past.execute(question))

@@ -116,12 +116,12 @@ class WatchedReplica(Replica):
     surroundings: Surroundings
     is_booting = True
 
-    def expect(self, segment: Segment, proposals: list[Proposal]) -> None:
+    def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """See `Replica`."""
         role = self.role
         if isinstance(role, Leading):
-            self.surroundings.observer.proposed(self.settings.server_id, segment, role.brings)
-        super().expect(segment, proposals)
+            self.surroundings.observer.proposed(self.settings.server_id, segment, role.new_members)
+        super().add_pending(segment, proposals)
 
     def commit_to(self, zxid: int) -> None:
         """See `Replica`: segment by segment."""
@@ -154,9 +154,9 @@ class WatchedMember(StateMachine):
         if self.peer.settings.ability.versions.most > SPOKEN_BEFORE.most:
             super()._end_downgrade()
 
-    def confirm(self) -> int:
+    def confirm_leadership(self) -> int:
         """See `StateMachine`."""
-        ticket = super().confirm()
+        ticket = super().confirm_leadership()
         if ticket:
             self.surroundings.observer.confirm_asked(self.replica.settings.server_id, self.life, ticket)
         return ticket
@@ -179,7 +179,7 @@ class WatchedMember(StateMachine):
         had_forwarded = isinstance(self.replica.role, Learning)
         super()._look(effect)
         # The server will ask again for clients that still wait, perhaps the same leader. The first session expires.
-        for request in self.replica.newcomers.values():
+        for request in self.replica.pending_connections.values():
             if had_forwarded and not request.session_id:
                 self.surroundings.history.session_asked()
 
@@ -263,19 +263,19 @@ class MemberHost:
         self._measure()
 
     def heard(self, vote: Vote) -> None:
-        self.member.heard(vote)
+        self.member.on_vote(vote)
 
     def dialled(self, link: int, server_id: int) -> None:
-        self.member.dialled(link, server_id)
+        self.member.on_dialled(link, server_id)
 
     def accepted(self, link: int) -> None:
-        self.member.accepted(link)
+        self.member.on_accepted(link)
 
     def received(self, link: int, message: LinkMessage) -> None:
-        self.member.received(link, message)
+        self.member.on_message(link, message)
 
     def broke(self, link: int) -> None:
-        self.member.broke(link)
+        self.member.on_link_broken(link)
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
         """After an install the member is given the tree, too."""
@@ -283,21 +283,21 @@ class MemberHost:
             if isinstance(effect, Install):
                 image = self._disk.checkpoint
                 assert image is not None, "the snapshot was installed"
-                self.member.installed(effect, tree_of(image), image.crc)
+                self.member.on_installed(effect, tree_of(image), image.crc)
             else:
-                self.member.done(effect)
+                self.member.on_disk_done(effect)
 
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        self.member.failed(effect, is_full, text)
+        self.member.on_disk_failed(effect, is_full, text)
         peer = self.member.peer
         if peer.role == LEADING:
             self._surroundings.observer.took_back(self.server_id, peer.epoch, peer.logged_zxid)
 
     def disk_ok(self) -> None:
-        self.member.disk_ok()
+        self.member.on_disk_ok()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
-        self.member.snapshot_sent(link, zxid, crc)
+        self.member.on_snapshot_sent(link, zxid, crc)
 
     def image(self) -> CheckpointImage:
         return image_of(self.replica.tree, self.replica.applied_crc)

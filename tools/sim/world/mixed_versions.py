@@ -140,7 +140,7 @@ class MixedNode(ServingNode):
     def admits(self, other: MixedNode) -> bool:
         """Whether this server has anything to do with that one, which is told if it is too old."""
         if self.host is not None:
-            self.greeting.ensemble_version = self.host.peer.demanded_version
+            self.greeting.ensemble_version = self.host.peer.required_version
         refusal = self.greeting.refusal_of(other.greeting.hello(LINK, self.server_id))
         if refusal:
             other._refused(refusal)

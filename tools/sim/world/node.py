@@ -251,7 +251,7 @@ class Node:
         except BROKEN as error:
             self._broke_down(error)
             return
-        if self.wanted is not None and host.peer.wanted is None:
+        if self.wanted is not None and host.peer.local_members is None:
             self.wanted = None
         for effect in effects:
             if self.host is not host:

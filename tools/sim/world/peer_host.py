@@ -160,34 +160,34 @@ class PeerHost:
         self.peer.tick()
 
     def heard(self, vote: Vote) -> None:
-        self.peer.heard(vote)
+        self.peer.on_vote(vote)
 
     def dialled(self, link: int, server_id: int) -> None:
-        self.peer.dialled(link, server_id)
+        self.peer.on_dialled(link, server_id)
 
     def accepted(self, link: int) -> None:
-        self.peer.accepted(link)
+        self.peer.on_accepted(link)
 
     def received(self, link: int, message: LinkMessage) -> None:
-        self.peer.received(link, message)
+        self.peer.on_message(link, message)
 
     def broke(self, link: int) -> None:
-        self.peer.broke(link)
+        self.peer.on_link_broken(link)
 
     def disk_done(self, effects: list[DiskEffect]) -> None:
         for effect in effects:
-            self.peer.done(effect)
+            self.peer.on_disk_done(effect)
 
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        self.peer.failed(effect, is_full, text)
+        self.peer.on_disk_failed(effect, is_full, text)
         if self.peer.role == LEADING:
             self._observer.took_back(self.server_id, self.peer.epoch, self.peer.logged_zxid)
 
     def disk_ok(self) -> None:
-        self.peer.disk_ok()
+        self.peer.on_disk_ok()
 
     def snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
-        self.peer.snapshot_sent(link, zxid, crc)
+        self.peer.on_snapshot_sent(link, zxid, crc)
 
     def write(self, count: int, size: int) -> bool:
         """Waits for its turn if the peer takes no proposal just now; False also where too many wait."""

@@ -219,7 +219,7 @@ class ServingWorld(World):
                 self.history.final(member, host.applied[0], host.digest)
         for node in self.nodes.values():
             if isinstance(node.host, MemberHost) and node.host.replica.role.is_serving:
-                self.history.left_local[node.server_id] = tuple(node.host.replica.local.timeouts())
+                self.history.left_local[node.server_id] = tuple(node.host.replica.local_sessions.timeouts())
         self.history.ended(self.agenda.now_us)
         if is_peaceful(self.case):
             self._releases.went_on(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)

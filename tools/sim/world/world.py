@@ -106,8 +106,8 @@ class World:
             window_bytes=case.window_bytes,
             in_flight_segments_max=case.in_flight_max,
             epoch_counter_max=case.epoch_counter_max,
-            wanted=node.wanted,
-            is_alone=len(case.servers) == 1,
+            local_members=node.wanted,
+            is_standalone=len(case.servers) == 1,
         )
 
     def config_of(self, node: Node) -> Membership:

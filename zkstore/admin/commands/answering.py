@@ -32,8 +32,8 @@ def answer(
 
 def refusal(name: str, request: Request, rights: Rights, advice: str = locality.HOW_TO_PROVE) -> Response:
     """Return the 401 or 403 response for a caller without permission, with ZooKeeper's error text."""
-    if not (rights.proved or "authorization" in request.headers):
+    if not (rights.authenticated or "authorization" in request.headers):
         return answer(name, {"advice": advice}, "Auth info is missing for the command", 401, _CHALLENGE)
-    if rights.has_failed or not rights.is_let_in:
+    if rights.auth_failed or not rights.is_admitted:
         return answer(name, {"advice": advice}, "Not authenticated", 401, _CHALLENGE)
     return answer(name, {"advice": advice}, "Not authorized", 403)

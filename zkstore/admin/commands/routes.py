@@ -22,8 +22,8 @@ def routes(view: ServerView) -> Iterator[Route]:
     url = view.config().admin_command_url
     for command in COMMANDS:
         for name in command.names:
-            route = Route("GET", f"{url}/{name}", _handler(view, command), changes=command.changes)
-            yield route._replace(takes_any_host=command.is_open, is_same_for_all=command.is_open)
+            route = Route("GET", f"{url}/{name}", _handler(view, command), changes=command.is_mutating)
+            yield route._replace(takes_any_host=command.is_public, is_same_for_all=command.is_public)
     yield from transfers.routes(view, url)
 
     primary = sorted([*(command.names[0] for command in COMMANDS), *transfers.NAMES])
@@ -48,17 +48,17 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
             return answer(name, {}, facts.NOT_SERVING)
         call = CommandCall(request.query)
         if view.is_recovering:  # The tree is not loaded yet, so there is no ACL to check.
-            if not (command.is_open or request.is_local):
+            if not (command.is_public or request.is_local):
                 return answer(name, {}, facts.NOT_SERVING)
-        elif not command.is_open:
+        elif not command.is_public:
             rights = Rights(view, request)
             if not rights.may_run_commands:
                 return refusal(name, request, rights) if view.is_serving() else answer(name, {}, facts.NOT_SERVING)
-            if command.changes:
-                await rights.demand_known_name()
+            if command.is_mutating:
+                await rights.check_host_name()
             call = CommandCall(request.query, rights.path_filter())
         if command.is_slow:
-            return answer(name, await trio.to_thread.run_sync(command.tell, view, call))
-        return answer(name, command.tell(view, call))
+            return answer(name, await trio.to_thread.run_sync(command.run, view, call))
+        return answer(name, command.run(view, call))
 
     return handle

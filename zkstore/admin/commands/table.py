@@ -28,7 +28,7 @@ class CommandCall(NamedTuple):
     """One call of a command: its query parameters, and a filter for the paths that the caller may see."""
 
     query: Mapping[str, str]
-    sees: PathFilter = lambda _: ()
+    visible: PathFilter = lambda _: ()
 
 
 class AdminCommand(NamedTuple):
@@ -44,10 +44,10 @@ class AdminCommand(NamedTuple):
     """
 
     names: tuple[str, ...]
-    tell: Callable[[ServerView, CommandCall], Fields]
-    is_open: bool = False
+    run: Callable[[ServerView, CommandCall], Fields]
+    is_public: bool = False
     needs_server: bool = True
-    changes: bool = False
+    is_mutating: bool = False
     is_slow: bool = False
 
 
@@ -109,7 +109,7 @@ def _dump(view: ServerView, call: CommandCall) -> Fields:
     ephemerals = list(view.ephemerals().items())
     return {
         "expiry_time_to_session_ids": Entries((str(each.expires_ms), list(each.session_ids)) for each in buckets),
-        "session_id_to_ephemeral_paths": _paths_by_session(ephemerals, call.sees),
+        "session_id_to_ephemeral_paths": _paths_by_session(ephemerals, call.visible),
     }
 
 
@@ -212,7 +212,7 @@ def _set_trace_mask(view: ServerView, call: CommandCall) -> Fields:
 
 
 def _watches(view: ServerView, call: CommandCall) -> Fields:
-    return {"session_id_to_watched_paths": _paths_by_session(view.watched_paths(), call.sees)}
+    return {"session_id_to_watched_paths": _paths_by_session(view.watched_paths(), call.visible)}
 
 
 def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
@@ -220,7 +220,7 @@ def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
         "path_to_session_ids": Entries(
             (path.decode("utf-8", "replace"), list(watchers))
             for path, watchers in view.data_watches()
-            if call.sees([path])
+            if call.visible([path])
         )
     }
 
@@ -246,28 +246,28 @@ def _reset_server(view: ServerView, _: CommandCall) -> Fields:
 
 COMMANDS: Final = (
     AdminCommand(("configuration", "conf", "config"), _configuration),
-    AdminCommand(("connection_stat_reset", "crst"), _reset_connections, changes=True),
+    AdminCommand(("connection_stat_reset", "crst"), _reset_connections, is_mutating=True),
     AdminCommand(("connections", "cons"), _connections),
-    AdminCommand(("dirs",), _dirs, is_open=True),
+    AdminCommand(("dirs",), _dirs, is_public=True),
     AdminCommand(("dump",), _dump, is_slow=True),
     AdminCommand(("environment", "env", "envi"), _environment, needs_server=False),
-    AdminCommand(("get_trace_mask", "gtmk"), _trace_mask, is_open=True, needs_server=False),
-    AdminCommand(("hash",), _hash, is_open=True),
+    AdminCommand(("get_trace_mask", "gtmk"), _trace_mask, is_public=True, needs_server=False),
+    AdminCommand(("hash",), _hash, is_public=True),
     AdminCommand(("initial_configuration", "icfg"), _initial_configuration),
-    AdminCommand(("is_read_only", "isro"), _is_read_only, is_open=True),
-    AdminCommand(("last_snapshot", "lsnp"), _last_snapshot, is_open=True),
+    AdminCommand(("is_read_only", "isro"), _is_read_only, is_public=True),
+    AdminCommand(("last_snapshot", "lsnp"), _last_snapshot, is_public=True),
     AdminCommand(("leader", "lead"), ensemble.leader),
-    AdminCommand(("monitor", "mntr"), _monitor, is_open=True),
-    AdminCommand(("observer_connection_stat_reset", "orst"), _ruok, changes=True),  # there is nothing to reset
+    AdminCommand(("monitor", "mntr"), _monitor, is_public=True),
+    AdminCommand(("observer_connection_stat_reset", "orst"), _ruok, is_mutating=True),  # there is nothing to reset
     AdminCommand(("observers", "obsr"), ensemble.observers),
-    AdminCommand(("ruok",), _ruok, is_open=True),
-    AdminCommand(("server_stats", "srvr"), _server_stats, is_open=True),
-    AdminCommand(("set_trace_mask", "stmk"), _set_trace_mask, needs_server=False, changes=True),
-    AdminCommand(("stat_reset", "srst"), _reset_server, changes=True),
+    AdminCommand(("ruok",), _ruok, is_public=True),
+    AdminCommand(("server_stats", "srvr"), _server_stats, is_public=True),
+    AdminCommand(("set_trace_mask", "stmk"), _set_trace_mask, needs_server=False, is_mutating=True),
+    AdminCommand(("stat_reset", "srst"), _reset_server, is_mutating=True),
     AdminCommand(("stats", "stat"), _stats),
     AdminCommand(("system_properties", "sysp"), _system_properties, needs_server=False),
     AdminCommand(("voting_view",), ensemble.voting_view),
-    AdminCommand(("watch_summary", "wchs"), _watch_summary, is_open=True),
+    AdminCommand(("watch_summary", "wchs"), _watch_summary, is_public=True),
     AdminCommand(("watches", "wchc"), _watches),
     AdminCommand(("watches_by_path", "wchp"), _watches_by_path),
     AdminCommand(("zabstate",), ensemble.zabstate, needs_server=False),

@@ -91,10 +91,10 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
         if not view.is_serving():
             return answer(name, {}, facts.NOT_SERVING)
         rights = Rights(view, request)
-        has_credentials = not rights.has_failed and (rights.proved or "authorization" in request.headers)
-        if not (has_credentials and rights.is_let_in and rights.has_all_rights_on_root):
+        has_credentials = not rights.auth_failed and (rights.authenticated or "authorization" in request.headers)
+        if not (has_credentials and rights.is_admitted and rights.has_all_rights_on_root):
             return refusal(name, request, rights)
-        await rights.demand_known_name()
+        await rights.check_host_name()
         begin_s = trio.current_time()
         try:
             response = await transfer(request, rights)
@@ -139,7 +139,7 @@ class _Snapshots:
             return answer("snapshot", {}, TOO_SOON, status=429)
         async with self._export_lock:
             temp_path = config.data_dir / transfer_drafts.SNAPSHOT
-            await self._view.spare_readers()
+            await self._view.checkpoint_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
                 path = Path(made["out"])
@@ -295,7 +295,7 @@ def _restore_identities(rights: Rights) -> tuple[Identity, ...]:
     """
     if rights.is_admin:
         return (SUPER,)
-    return (*rights.proved, Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode())))
+    return (*rights.authenticated, Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode())))
 
 
 async def _receive(request: Request, temp_path: Path) -> None:

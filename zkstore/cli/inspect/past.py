@@ -49,7 +49,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
     path = path_of(options.znode)
-    up_to_zxid = source.facts.end.zxid if options.at is None else source.resolve(options.at)
+    up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
     if name == "blame":
         return _blame(source, path, up_to_zxid, screen)
     return _history(source, path, up_to_zxid, options, screen)
@@ -76,7 +76,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
             _print(version, origin, screen)
     if not is_any:
         raise _never_existed_error(source, path, up_to_zxid)
-    for note in source.facts.forgotten if not screen.is_json else ():
+    for note in source.info.forgotten if not screen.is_json else ():
         if Wanted(note.path.encode(), note.with_subtree).covers(path):
             screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
     return 0
@@ -131,7 +131,7 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
     below = f", which has {', '.join(names)}{', ...' if len(names) == 5 else ''}" if names else ""
     return StorageError(
         f"{path_text(path)} was never there from {begin} to {zxids.text(up_to_zxid)}, as far as history reaches here;"
-        f" there is {path_text(parent)}{below}{source.elsewhere}"
+        f" there is {path_text(parent)}{below}{source.archive_hint}"
     )
 
 

@@ -126,7 +126,7 @@ def more(options: argparse.Namespace, cursor: str, screen: Screen) -> None:
 
 def _report_damage(command: str, source: Source, screen: Screen) -> int:
     """Report everything that is missing or unreadable, without duplicates. Return 1 if there was any damage."""
-    troubles = [] if command in ("summary", "verify") else source.facts.troubles  # These two print it themselves.
+    troubles = [] if command in ("summary", "verify") else source.info.problems  # These two print it themselves.
     messages = list(dict.fromkeys([*troubles, *map(str, source.damage)]))
     for message in messages[:_DAMAGE_LINES_MAX]:
         screen.note(f"zkstore inspect: damage: {message}")

@@ -27,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print the summary as a table, or as one JSON object."""
-    facts = source.facts
+    facts = source.info
     view = _view(source, options)
     counts = None
     if view is not None:
@@ -39,12 +39,12 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     else:
         for line in _lines(facts, view, counts, screen):
             screen.line(line)
-    return 1 if facts.troubles or view is None else 0
+    return 1 if facts.problems or view is None else 0
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
     """Return the newest tree, or that of the newest checkpoint or snapshot if too many txns follow it."""
-    facts = source.facts
+    facts = source.info
     if options.at is not None or options.full:
         return view_of(source, options)
     known = [image for image in (facts.checkpoint, *facts.snapshots) if image is not None]
@@ -54,7 +54,7 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
             return source.view(newest.zxid)
         return source.view()
     except StorageError as error:
-        facts.troubles.append(str(error))
+        facts.problems.append(str(error))
         return None
 
 
@@ -77,7 +77,7 @@ def _lines(facts: SourceFacts, view: View | None, counts: Counts | None, screen:
     lines = [
         screen.colour(line[: len(row[0])], "bold") + line[len(row[0]) :] for line, row in zip(lines, rows, strict=True)
     ]
-    return lines + [screen.colour(f"! {trouble}", "red") for trouble in facts.troubles]
+    return lines + [screen.colour(f"! {trouble}", "red") for trouble in facts.problems]
 
 
 def _tree_rows(facts: SourceFacts, view: View, counts: Counts | None) -> list[tuple[str, str]]:
@@ -226,7 +226,7 @@ def _value(facts: SourceFacts, view: View | None, counts: Counts | None) -> dict
         "forgotten": [note._asdict() for note in facts.forgotten],
         "pasts": list(map(str, facts.pasts)),
         "total_bytes": facts.total_bytes,
-        "troubles": facts.troubles,
+        "troubles": facts.problems,
     }
     if view is not None:
         value["tree"] = {

@@ -34,7 +34,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if options.after is not None:
         after_zxid = max(after_zxid, moments.demand_zxid(options.after))
     until = options.until if options.until is not None else options.at
-    up_to_zxid = source.facts.end.zxid if until is None else source.resolve_until(until)
+    up_to_zxid = source.info.end.zxid if until is None else source.resolve_until(until)
     limit, count, last = screen.limit(options.limit), 0, 0
     is_whole = options.path is None and options.session is None and limit is None
     is_countable = is_whole and zxids.epoch_of(after_zxid) == zxids.epoch_of(up_to_zxid)
@@ -58,7 +58,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         else:
             screen.line(lines.text(zxid, txn, origin))
     if not count and not screen.is_json:
-        screen.note("no txns" if source.facts.first_time_ms is not None else "there is no log here")
+        screen.note("no txns" if source.info.first_time_ms is not None else "there is no log here")
     return 0
 
 

@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Serve the web UI until Ctrl-C."""
-    opened = opening.of_files(source.facts.path, options.log_directory)
+    opened = opening.of_files(source.info.path, options.log_directory)
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:
@@ -48,7 +48,7 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
             file = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-link-"))
             print(link, file=file, flush=True)
             shown, hint = link.partition("?")[0], f" if you open the link in {file.name}"
-        screen.line(f"{shown} shows {source.facts.path}, only to you{hint}; Ctrl-C stops it")
+        screen.line(f"{shown} shows {source.info.path}, only to you{hint}; Ctrl-C stops it")
         sys.stdout.flush()
         if sys.stdout.isatty() and not options.no_browser:
             webbrowser.open(link)

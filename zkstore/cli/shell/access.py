@@ -197,17 +197,17 @@ def _name(entry: Acl) -> str:
 
 
 COMMANDS = (
-    Command("getAcl", "[-s] path", _get_acl, flags=("-s",), least=1, most=1),
+    Command("getAcl", "[-s] path", _get_acl, flags=("-s",), min_words=1, max_words=1),
     Command(
         "setAcl",
         "[-s] [-v version] [-R] path acl",
         _set_acl,
         flags=("-s", "-R"),
-        valued=("-v",),
-        least=2,
-        most=2,
+        value_options=("-v",),
+        min_words=2,
+        max_words=2,
     ),
-    Command("addauth", "scheme auth", _addauth, least=1, most=2, raw=1),
+    Command("addauth", "scheme auth", _addauth, min_words=1, max_words=2, binary_word=1),
     Command("whoami", "", _whoami),
-    Command("access", "path", _access, least=1, most=1),
+    Command("access", "path", _access, min_words=1, max_words=1),
 )

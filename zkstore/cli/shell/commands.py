@@ -36,7 +36,9 @@ def _search(what: str) -> Command:
 
         return await recipes.search(shell, line, what)
 
-    return Command(what, "[path] [--all] [--limit N]", search, flags=("--all",), valued=("--limit",), most=1)
+    return Command(
+        what, "[path] [--all] [--limit N]", search, flags=("--all",), value_options=("--limit",), max_words=1
+    )
 
 
 async def _quit(shell: Shell, line: CommandLine) -> CommandResult:
@@ -97,14 +99,14 @@ COMMANDS: Final[dict[str, Command]] = {
         *membership.COMMANDS,
         _search("locks"),
         _search("services"),
-        Command("connect", "host:port", _connect, most=1, needs_connection=False, needs_live_shell=True),
+        Command("connect", "host:port", _connect, max_words=1, needs_connection=False, needs_live_shell=True),
         Command("close", "", _close, needs_live_shell=True),
         Command("quit", "", _quit, needs_connection=False),
         Command("exit", "", _quit, needs_connection=False),
-        Command("help", "[command]", _help, most=1, needs_connection=False),
+        Command("help", "[command]", _help, max_words=1, needs_connection=False),
         Command("version", "", _version, needs_connection=False),
         Command("history", "", _history, needs_connection=False),
-        Command("redo", "cmdno", _redo, least=1, most=1, needs_connection=False),
+        Command("redo", "cmdno", _redo, min_words=1, max_words=1, needs_connection=False),
     )
 }
 

@@ -151,12 +151,12 @@ class Joining:
         if end := line[len(line.rstrip("\r\n")) :]:
             self._ends.add(end)
         if not self._quote:
-            yield from self.rest()
+            yield from self.flush()
 
     def _quote_after(self, line: str) -> str:
         return "" if not self._quote and is_comment(line) else quote_left_open(line, self._quote)
 
-    def rest(self) -> Iterator[str]:
+    def flush(self) -> Iterator[str]:
         """Yield the buffered command, if any. At the end of the input, it may have an unclosed quote."""
         if self._parts:
             text, self._parts, self._quote = "".join(self._parts), [], ""
@@ -172,7 +172,7 @@ async def read_commands(stream: IO[str]) -> AsyncGenerator[str, None]:
     while line := await trio.to_thread.run_sync(stream.readline, abandon_on_cancel=True):
         for command in joiner.add(line):
             yield command
-    for command in joiner.rest():
+    for command in joiner.flush():
         yield command
 
 

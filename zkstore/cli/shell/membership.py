@@ -107,7 +107,7 @@ COMMANDS = (
         _RECONFIG_USAGE,
         _reconfig,
         flags=("-s",),
-        valued=("-v", "-file", "-members"),
-        listed=("-add", "-remove"),
+        value_options=("-v", "-file", "-members"),
+        list_options=("-add", "-remove"),
     ),
 )

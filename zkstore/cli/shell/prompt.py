@@ -77,7 +77,7 @@ class CommandCompleter(Completer):
             return sorted(COMMANDS)
         command = COMMANDS.get(before[0])
         if word.startswith("-") and command is not None:
-            return sorted((*command.flags, *command.valued, *command.listed))
+            return sorted((*command.flags, *command.value_options, *command.list_options))
         if not word.startswith("/"):
             return []
         parent = word.rpartition("/")[0] or "/"

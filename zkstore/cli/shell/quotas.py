@@ -172,7 +172,7 @@ async def _delete_empty_parents(client: Operations, path: str) -> None:
 
 
 COMMANDS = (
-    Command("listquota", "path", _listquota, least=1, most=1),
-    Command("setquota", "-n|-b|-N|-B val path", _setquota, valued=tuple(_OPTIONS), least=1, most=1),
-    Command("delquota", "[-n|-b|-N|-B] path", _delquota, flags=tuple(_OPTIONS), least=1, most=1),
+    Command("listquota", "path", _listquota, min_words=1, max_words=1),
+    Command("setquota", "-n|-b|-N|-B val path", _setquota, value_options=tuple(_OPTIONS), min_words=1, max_words=1),
+    Command("delquota", "[-n|-b|-N|-B] path", _delquota, flags=tuple(_OPTIONS), min_words=1, max_words=1),
 )

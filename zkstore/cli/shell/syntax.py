@@ -85,12 +85,12 @@ class Command(NamedTuple):
     usage: str
     run: Callable[[LiveShell, CommandLine], Awaitable[CommandResult]]
     flags: tuple[str, ...] = ()
-    valued: tuple[str, ...] = ()
-    listed: tuple[str, ...] = ()
-    least: int = 0
-    most: int = 0
-    raw: int | None = None
-    last: str = ""
+    value_options: tuple[str, ...] = ()
+    list_options: tuple[str, ...] = ()
+    min_words: int = 0
+    max_words: int = 0
+    binary_word: int | None = None
+    legacy_option: str = ""
     needs_connection: bool = True
     needs_live_shell: bool = False
 
@@ -107,11 +107,11 @@ class Command(NamedTuple):
                 break
             if argument in self.flags:
                 flags.add(argument)
-            elif argument in self.valued or argument in self.listed:
+            elif argument in self.value_options or argument in self.list_options:
                 if not rest:
                     raise UsageError(f"Missing argument for option: {argument}")
                 value = rest.pop()
-                is_further = argument in self.listed and argument in values
+                is_further = argument in self.list_options and argument in values
                 values[argument] = f"{values[argument]},{value}" if is_further else value
             elif argument.startswith("-") and len(argument) > 1 and not _NUMBER.fullmatch(argument):
                 rest += reversed(self._split_options(argument))
@@ -119,23 +119,27 @@ class Command(NamedTuple):
                 words.append(argument)
         note = ""
         if (
-            len(words) == self.most + 1
-            and (pattern := _LEGACY_ARGUMENTS.get(self.last))
+            len(words) == self.max_words + 1
+            and (pattern := _LEGACY_ARGUMENTS.get(self.legacy_option))
             and pattern.fullmatch(words[-1])
         ):
             word = words.pop()
-            if self.last in self.flags:
-                flags.add(self.last)
+            if self.legacy_option in self.flags:
+                flags.add(self.legacy_option)
             else:
-                values.setdefault(self.last, word)
-            note = f"{word} is taken for {self.last if self.last in flags else f'{self.last} {word}'}"
-        if not self.least <= len(words) <= self.most:
+                values.setdefault(self.legacy_option, word)
+            note = f"{word} is taken for {self.legacy_option if self.legacy_option in flags else f'{self.legacy_option} {word}'}"
+        if not self.min_words <= len(words) <= self.max_words:
             usage = f"{self.name} {self.usage}".rstrip()
-            if self.most < len(words):
-                usage += f"\n{on_a_line(words[self.most])!r} is one word too many"
-                usage += "; put quotes around text with spaces" if self.most else ""
+            if self.max_words < len(words):
+                usage += f"\n{on_a_line(words[self.max_words])!r} is one word too many"
+                usage += "; put quotes around text with spaces" if self.max_words else ""
             raise UsageError(usage)
-        for word in [*values.values(), *words[: self.raw], *words[len(words) if self.raw is None else self.raw + 1 :]]:
+        for word in [
+            *values.values(),
+            *words[: self.binary_word],
+            *words[len(words) if self.binary_word is None else self.binary_word + 1 :],
+        ]:
             if not _is_text(word):
                 raise UsageError(f"{on_a_line(word)} is not UTF-8; only a znode's data may be other bytes")
         return CommandLine(frozenset(flags), values, tuple(words), note)
@@ -143,12 +147,12 @@ class Command(NamedTuple):
     def _split_options(self, argument: str) -> list[str]:
         """Split combined options, such as `-sR`, `-sv2` or `-v=2`, into separate words. Raises UsageError."""
         name, equals, value = argument.partition("=")
-        if equals and name in (*self.valued, *self.listed):
+        if equals and name in (*self.value_options, *self.list_options):
             return [name, value]
         options = []
         for end, letter in enumerate(argument[1:], start=2):
             options.append(f"-{letter}")
-            if options[-1] in self.valued:
+            if options[-1] in self.value_options:
                 return [*options, argument[end:]] if argument[end:] else options
             if options[-1] not in self.flags:
                 raise UsageError(f"Unrecognized option: {argument}")

@@ -49,17 +49,17 @@ class NewServers:
         self._tokens = [local_servers.tokens_at(*address) for address in addresses]
         self.tls = tls
 
-    async def sees(self, number: int) -> int:
+    async def reachable_voters(self, number: int) -> int:
         """Return how many of the voters to be suspended a new server can reach. Raises OSError and ProtocolError."""
         report = await succession_call.call(*self.addresses[number], {"verb": succession_call.STATUS}, self.tls)
         return int(report["sees"])
 
-    async def objections(self) -> list[str]:
+    async def problems(self) -> list[str]:
         """Return a line for each server that refuses commands. The probe withdraws a takeover that does not exist."""
         lines = []
         for number, address in enumerate(self.addresses):
             try:
-                report = await self.tell(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": "no takeover"})
+                report = await self.send(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": "no takeover"})
             except (OSError, ProtocolError) as error:
                 lines.append(f"{address}: {call_trouble.why(error)}")
             else:
@@ -67,7 +67,7 @@ class NewServers:
                     lines.append(f"{address}: it refuses takeover commands; {report.reason}")
         return lines
 
-    async def tell(self, number: int, message: Mapping[str, Any]) -> SuccessionReport:
+    async def send(self, number: int, message: Mapping[str, Any]) -> SuccessionReport:
         """Send a command and return the server's report. Raises OSError and ProtocolError."""
         with trio.move_on_after(_COMMAND_TIMEOUT_S):
             report = await self._order(number, message)
@@ -125,7 +125,7 @@ class Course:
         self.takeover = Takeover(
             self._order, numbers, [each.server_id for each in held], [each.server_id for each in left]
         )
-        self.stood_still_ms = 0
+        self.pause_ms = 0
         self._servers = servers
         self._old = old
         self._leader = leader
@@ -196,13 +196,13 @@ class Course:
                 await machine.expect("stop", "stopped")
                 takeover.stopped(action.voter)
             elif isinstance(action, ReleaseVoter):
-                await machine.tell("go")
+                await machine.send("go")
             elif isinstance(action, KillVoter):
-                answer = await machine.tell("kill" if takeover.step is Step.KILLING else "end")
+                answer = await machine.send("kill" if takeover.step is Step.KILLING else "end")
                 while answer == "paused":  # a late reply to an earlier `pause`
-                    answer = await machine.hear()
+                    answer = await machine.receive()
                 if answer == "killed":
-                    self.stood_still_ms = int((trio.current_time() - self._stopped_s) * 1000)
+                    self.pause_ms = int((trio.current_time() - self._stopped_s) * 1000)
                     takeover.killed(action.voter)
                 else:
                     takeover.ran_again(action.voter)
@@ -223,7 +223,7 @@ class Course:
     async def _send_best_effort(machine: OldMachine, word: str) -> None:
         """Send a best-effort command, and wait only briefly for the reply."""
         with suppress(MachineError), trio.move_on_after(_BEST_EFFORT_TIMEOUT_S):
-            await machine.tell(word)
+            await machine.send(word)
 
     async def _command_server(self, action: TellServer) -> None:
         """Send a command to a new server, then poll its status for as long as the takeover waits in this step."""
@@ -235,20 +235,20 @@ class Course:
         elif action.verb is SuccessionVerb.ARM:
             message["after_zxid"] = action.after_zxid
         try:
-            report = await self._servers.tell(number, message)
+            report = await self._servers.send(number, message)
             if action.verb is SuccessionVerb.PREPARE and report.stage is SuccessionStage.PREPARED:
                 await self._check_reachability(number)
             takeover.reported(number, report)
             while takeover.step is step and step in (Step.PREPARING, Step.PASSING, Step.ARMING):
                 await trio.sleep(_POLL_INTERVAL_S)
-                takeover.reported(number, await self._servers.tell(number, {"verb": succession_call.STATUS}))
+                takeover.reported(number, await self._servers.send(number, {"verb": succession_call.STATUS}))
         except (OSError, ProtocolError) as error:
             takeover.fail(f"{self._servers.addresses[number]}: {call_trouble.why(error)}")
 
     async def _check_reachability(self, number: int) -> None:
         """Warn if a new server cannot reach the old voters, and so could not learn the outcome if this command died."""
         with trio.move_on_after(_REACHABILITY_TIMEOUT_S):
-            while await self._servers.sees(number) < len(self._held):
+            while await self._servers.reachable_voters(number) < len(self._held):
                 await trio.sleep(_POLL_INTERVAL_S)
             return
         self._say(

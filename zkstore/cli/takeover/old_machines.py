@@ -75,15 +75,15 @@ class OldMachine:
         self._receiver = receiver
         self._unread = b""
 
-    async def tell(self, word: str) -> str:
+    async def send(self, word: str) -> str:
         """Send a command and return the reply. Raises MachineError."""
         try:
             await self._sender.send_all(f"{word}\n".encode())
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             raise self._failure(_ENDED) from None
-        return await self.hear()
+        return await self.receive()
 
-    async def hear(self) -> str:
+    async def receive(self) -> str:
         """Return the script's next line of output. Raises MachineError."""
         while b"\n" not in self._unread:
             try:
@@ -98,13 +98,13 @@ class OldMachine:
 
     async def expect(self, word: str, wanted: str) -> None:
         """Send a command, and raise MachineError unless the reply is `wanted`."""
-        answer = await self.tell(word)
+        answer = await self.send(word)
         if answer != wanted:
             raise self._failure(answer)
 
     async def check(self, leader: OldServer) -> None:
         """Check that the server runs, may be killed, and follows the leader. Call this first. Raises MachineError."""
-        answer = await self.hear()
+        answer = await self.receive()
         if answer != "here":
             raise self._failure(answer)
         await self.expect("check", "able")
@@ -186,7 +186,7 @@ class Reception:
                 with trio.move_on_after(_HANDSHAKE_TIMEOUT_S):
                     caller = OldMachine(placeholder, stream, stream)
                     with suppress(MachineError):
-                        known = self._machines.pop(await caller.hear(), None)
+                        known = self._machines.pop(await caller.receive(), None)
                         if known is not None:
                             caller.server = known[0]
                             machines.append(caller)

@@ -107,7 +107,7 @@ class _Preflight:
 async def _run_preflight(options: argparse.Namespace, servers: NewServers) -> _Preflight:
     """Check the new servers and discover the old ones. Raises ZkStoreError."""
     new_servers = await plan.ask_all(servers.addresses, servers.tls)
-    _refuse(plan.objections(new_servers) or await servers.objections())
+    _refuse(plan.objections(new_servers) or await servers.problems())
     old = await plan.old_servers(new_servers, options.auth, servers.tls)
     return _Preflight(new_servers, old, options.hold_ms or plan.hold_ms(new_servers))
 
@@ -184,7 +184,7 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
         )
     if driver.takeover.step is not Step.DONE:
         raise ZkStoreError("an old machine stopped answering; `takeover status` shows which ensemble serves")
-    terminal.say(f"the old servers were suspended for {driver.stood_still_ms} ms until the last one had ended")
+    terminal.say(f"the old servers were suspended for {driver.pause_ms} ms until the last one had ended")
     for each in preflight.old:
         there = place.at(each.host, each.server_id)
         terminal.say(f"disable the old server on {each.host}: {shell_lines.ways_to_keep_out(there)}")
@@ -225,7 +225,7 @@ async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
     for number, each in enumerate(new_servers):
         name = each.report.get("name")
         if name:
-            report = await servers.tell(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": name})
+            report = await servers.send(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": name})
             if report.stage is not SuccessionStage.FOLLOWING:
                 raise ZkStoreError(f"{each.address}: {report.reason}")
     unreachable = [f"{each.address}: {each.trouble}" for each in new_servers if each.stage is None]

@@ -65,9 +65,9 @@ class Barrier(Site):
 
         async def write(marker: Ticket) -> None:
             with suppress(NodeExistsError):
-                await marker.spend(lambda transaction: transaction.create(self.path, acl=self._acl))
+                await marker.commit(lambda transaction: transaction.create(self.path, acl=self._acl))
 
-        await self._once(self._parent, write)
+        await self._write_once(self._parent, write)
 
     async def lift(self) -> bool:
         """Lift the barrier. Returns False if it was not set.
@@ -77,13 +77,13 @@ class Barrier(Site):
 
         async def write(marker: Ticket) -> bool:
             try:
-                await marker.spend(lambda transaction: transaction.delete(self.path))
+                await marker.commit(lambda transaction: transaction.delete(self.path))
             except NoNodeError as error:
                 if error.path != self.path:
                     raise
-            return marker.is_spent
+            return marker.is_committed
 
-        return await self._once(self._parent, write)
+        return await self._write_once(self._parent, write)
 
     async def wait(self, *, timeout_ms: float | None = None) -> None:
         """Return once the barrier is lifted, or has been at any time since the call. The wait survives lost sessions.
@@ -233,7 +233,7 @@ class _RoundMember:
 
     async def _read_members(self) -> tuple[dict[str, int], int]:
         """Return all members with their sequence numbers, oldest first, and this member's state, read after them."""
-        names = await self._znode.without_twins(await self._watches.children(self._path) or [])
+        names = await self._znode.without_duplicates(await self._watches.children(self._path) or [])
         found = await self._watches.get(self._znode.path)
         if found is None:
             raise self._broken(f"{self._znode.path} was deleted")

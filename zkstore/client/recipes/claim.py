@@ -47,7 +47,7 @@ class _TurnProof(NamedTuple):
 
     @property
     def has_fired(self) -> bool:
-        return self.watch is not None and self.watch.heard == self.event
+        return self.watch is not None and self.watch.event_type == self.event
 
 
 def _leaves_mark(place: Place, position: int) -> bool:
@@ -168,7 +168,7 @@ class Claim:
         names, self._znode.siblings = self._znode.siblings, None
         if names is None:
             names = await children_or_none(self._ops, self._path)
-        line = await in_order(self._ops, self._path, await self._znode.without_twins(names), self._czxids)
+        line = await in_order(self._ops, self._path, await self._znode.without_duplicates(names), self._czxids)
         position = next((at for at, place in enumerate(line) if place.znode == self._znode.name), None)
         if position is None:
             return False
@@ -181,7 +181,7 @@ class Claim:
         if not self._waits:
             self.is_busy = True
             return False
-        self._proof = await self._watch_the_way(own, ahead, blocker)
+        self._proof = await self._watch_blockers(own, ahead, blocker)
         return None
 
     def _check_same_leases(self, own: Place, first: Place) -> None:
@@ -203,7 +203,7 @@ class Claim:
             return False
         return True
 
-    async def _watch_the_way(self, own: Place, ahead: list[Place], blocker: Place) -> _TurnProof | None:
+    async def _watch_blockers(self, own: Place, ahead: list[Place], blocker: Place) -> _TurnProof | None:
         """Watch what must change before our turn can come. Returns None if the contenders must be listed again."""
         target = child_of(self._path, blocker.znode)
         if own.kind == "lease":

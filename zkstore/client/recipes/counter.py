@@ -63,7 +63,7 @@ class Counter(Site):
 
         async def with_marker(marker: Ticket) -> int:
             async def swap(data: bytes, version: int) -> None:
-                await marker.spend(partial(Transaction.set, path=self.path, data=data, version=version))
+                await marker.commit(partial(Transaction.set, path=self.path, data=data, version=version))
 
             return await self._add(marker.ops, amount, swap)
 
@@ -73,7 +73,7 @@ class Counter(Site):
 
         async with _add_locks.setdefault((self._client, self.path), anyio.Lock()):
             with suppress(NoAuthError):
-                return await self._once(self.path, with_marker)
+                return await self._write_once(self.path, with_marker)
             return await in_any_session(self._client, without_marker)
 
     async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:

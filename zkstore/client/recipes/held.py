@@ -42,7 +42,7 @@ class Held:
         self.path = path
         self.znode = znode
         self.fence = fence
-        self._term = term
+        self._lease = term
         self._body = new_body()
         self._over = anyio.Event()
         self._loss = ""
@@ -58,14 +58,14 @@ class Held:
     @property
     def is_lost(self) -> bool:
         """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
-        if not self._loss and not self._is_released and self._term.is_over:
-            self._loss = why_gone(self._term)  # This may run in any thread, so the loop does the cancelling.
+        if not self._loss and not self._is_released and self._lease.is_over:
+            self._loss = why_gone(self._lease)  # This may run in any thread, so the loop does the cancelling.
         return bool(self._loss)
 
     @property
     def time_left_s(self) -> float:
         """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
-        return 0.0 if self.is_lost or self._is_released else self._term.time_left_s
+        return 0.0 if self.is_lost or self._is_released else self._lease.time_left_s
 
     def check(self) -> None:
         """Raise LockLostError unless you still hold the lock.
@@ -103,7 +103,7 @@ class Held:
         """
         self.check()
         try:
-            return [each for each in await read_contenders(self._term.client, self.path) if not each.is_holder]
+            return [each for each in await read_contenders(self._lease.client, self.path) if not each.is_holder]
         except SessionLostError:
             self.check()
             raise
@@ -121,7 +121,7 @@ class Held:
     # --- for the lock -----------------------------------------------------------------------------
 
     def _lose(self, reason: str) -> None:
-        should_warn = not self._is_loss_known and not self._term._is_closed
+        should_warn = not self._is_loss_known and not self._lease._is_closed
         self._give_up(reason)
         if should_warn:
             _log.warning("%s", self._error())
@@ -135,13 +135,13 @@ class Held:
 
     def _lose_with_session(self) -> None:
         if not self._is_released:
-            self._lose(why_gone(self._term))
+            self._lose(why_gone(self._lease))
 
     def _lose_with_znode(self) -> None:
         self._lose(f"its znode {self.znode} was deleted")
 
     def _release(self) -> None:
-        if self._term.is_over:
+        if self._lease.is_over:
             self._lose_with_session()
         self._is_released = True
         self._over.set()
@@ -166,7 +166,7 @@ class GuardedTransaction(Transaction):
     """
 
     def __init__(self, held: Held) -> None:
-        guard = held._term.client.transaction().check(held.znode)
+        guard = held._lease.client.transaction().check(held.znode)
         super().__init__(guard._session, guard._chroot, guard._acl)
         self._guard = guard._ops[0]
         self._held = held

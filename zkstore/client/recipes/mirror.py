@@ -218,7 +218,7 @@ class Mirror(Mapping[str, Znode]):
 
     async def _reach(self, lease: SessionLease, zxid: int) -> bool:
         """Wait for a zxid seen in this session. Returns False if it ends first, since the next may see other data."""
-        undo = lease.on_end(self._moved.ring)
+        undo = lease.on_end(self._moved.notify)
         self._syncs += 1
         try:
             self._link.want(lease, zxid)
@@ -268,7 +268,7 @@ class Mirror(Mapping[str, Znode]):
     def _close(self) -> None:
         self._is_closed = True
         self._link.close()
-        self._moved.ring()
+        self._moved.notify()
         if self._scope is not None:
             self._scope.cancel()
 
@@ -327,7 +327,7 @@ class Mirror(Mapping[str, Znode]):
         if self._problem and self._link.is_current:
             self._problem = ""
             _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
-        self._moved.ring()
+        self._moved.notify()
 
     def _is_held_back(self) -> bool:
         return not self._syncs and any(reader._unread_bytes > HOLD_BYTES for reader in self._readers)
@@ -362,7 +362,7 @@ class Changes:
                 self._batch = iter(changes)
                 self._unread_bytes -= size
                 if self._unread_bytes <= HOLD_BYTES < self._unread_bytes + size:
-                    mirror._link.bell.ring()
+                    mirror._link.notifier.notify()
             elif self._has_overflowed:
                 raise MirrorOverflowError(
                     f"over {UNREAD_BYTES_MAX >> 20} MiB of changes to {mirror.path} were unread while sync() kept the"
@@ -385,8 +385,8 @@ class Changes:
         self._is_closed, self._batch = True, iter(())
         self._batches.clear()
         self._mirror._readers.discard(self)
-        self._mirror._moved.ring()
-        self._mirror._link.bell.ring()
+        self._mirror._moved.notify()
+        self._mirror._link.notifier.notify()
 
     def _add(self, changes: list[Change], size: int) -> None:
         if self._unread_bytes > UNREAD_BYTES_MAX:

@@ -66,7 +66,7 @@ class Bell:
     def __init__(self) -> None:
         self._event: anyio.Event | None = None
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         """Wake the tasks that are waiting now."""
         event, self._event = self._event, None
         if event is not None:
@@ -116,7 +116,7 @@ class Link:
         self.publish = publish
         self.is_held = is_held
         self.top = chroot.to_server(copy.top)
-        self.bell = Bell()
+        self.notifier = Bell()
         self.lease: SessionLease | None = None
         self._wanted: tuple[SessionLease | None, int] = None, -1
         self.is_current = False
@@ -132,7 +132,7 @@ class Link:
         """Ask for the copy to advance to a zxid seen in the session of `lease`, even if none of its znodes change."""
         if not lease.is_over:
             self._wanted = lease, (max(self._wanted[1], zxid) if self._wanted[0] is lease else zxid)
-        self.bell.ring()
+        self.notifier.notify()
 
     def close(self) -> None:
         """Stop updating the copy."""
@@ -150,12 +150,12 @@ class Link:
             return
         self.lease = lease
         source = self._source = (_Watching if reply.code else _Stream)(self, connections[0])
-        session.followers[source.number] = source
+        session.stream_receivers[source.number] = source
         try:
             await source.run()
         finally:
             source.lose()
-            del session.followers[source.number]
+            del session.stream_receivers[source.number]
             if source.needs_undoing and session.connections == source.connection and session.state.is_connected:
                 host.in_background(source.undo)
 
@@ -192,7 +192,7 @@ class _Source:
         """Called by the session when the connection is lost."""
         if not self.closed:
             self.closed, self._link.is_current = True, False
-            self._link.bell.ring()
+            self._link.notifier.notify()
 
     async def _ask(self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None = None) -> Reply:
         return await self._session.request(opcode, body, on_reply, connection=self.connection)
@@ -216,7 +216,7 @@ class _Source:
     async def _wait_for_work(self, *, is_held: bool) -> None:
         """Wait for work. A dropped reader gives no notice, so a mirror that is held back polls."""
         with anyio.move_on_after(_LOOK_S if is_held else None):
-            await self._link.bell.wait()
+            await self._link.notifier.wait()
 
 
 class _Stream(_Source):
@@ -296,7 +296,7 @@ class _Stream(_Source):
             copy.zxid, copy.ticket, link.is_of_one_moment = zxid, ticket, True
             link.publish(changes)
         if self._taken_bytes >= wire.WINDOW_BYTES // 2:
-            link.bell.ring()
+            link.notifier.notify()
 
 
 class _Watching(_Source):
@@ -368,7 +368,7 @@ class _Watching(_Source):
 
     def lose(self) -> None:
         if not self.closed:
-            self._session.watches.forget(self)
+            self._session.watches.discard(self)
         super().lose()
 
     def _note(self, kind: PathWatch, path: bytes, code: int) -> None:
@@ -389,7 +389,7 @@ class _Watching(_Source):
         if event.type in (EventType.NODE_CREATED, EventType.NODE_DELETED) and path != self._copy.top:
             due.setdefault(parent_of(path), False)
         self._link.is_current = False
-        self._link.bell.ring()
+        self._link.notifier.notify()
 
     def fail(self, error: ClientError) -> None:
         """Called by the watch table when no more events will come."""

@@ -183,7 +183,7 @@ class Partitioner(Site):
             # Read the plan first, so that the member list is never older than the one that the plan was made for.
             while (plan := await watches.get(self._plan)) is None:
                 await self._ensure(lease.client, self._plan)
-            names = await znode.without_twins(await watches.children(self._members) or [])
+            names = await znode.without_duplicates(await watches.children(self._members) or [])
             if znode.name not in names:
                 return
             numbers = oldest_first(names, _MEMBER)

@@ -138,7 +138,7 @@ class ProtectedZnode:
         self._acl = acl
         self._home = home or parent
         self._cleanup = cleanup
-        self._lost_an_answer = False
+        self._lost_a_reply = False
 
     @property
     def path(self) -> str:
@@ -151,7 +151,7 @@ class ProtectedZnode:
         """
 
         async def attempt() -> Stat | None:
-            if self._lost_an_answer and is_wanted():
+            if self._lost_a_reply and is_wanted():
                 for name in await self._search():
                     stat = await self._ops.exists(child_of(self._parent, name))
                     if stat is not None and stat.ephemeral_owner == self._session_id:
@@ -168,7 +168,7 @@ class ProtectedZnode:
         try:
             return await retry(attempt)
         except anyio.get_cancelled_exc_class():
-            self._lost_an_answer = True  # The create may be in flight, so `delete` has to search for it.
+            self._lost_a_reply = True  # The create may be in flight, so `delete` has to search for it.
             raise
 
     async def _create_and_list(self) -> Stat:
@@ -188,7 +188,7 @@ class ProtectedZnode:
                 )
             except ZkStoreError as error:
                 failure = error  # Raised below, because the task group would wrap it.
-                self._lost_an_answer |= isinstance(error, (ConnectionLossError, *REFUSED_FOR_NOW))
+                self._lost_a_reply |= isinstance(error, (ConnectionLossError, *REFUSED_FOR_NOW))
                 group.cancel_scope.cancel()
         if failure is not None:
             raise failure
@@ -200,9 +200,9 @@ class ProtectedZnode:
         await self._ops.sync()  # This server may lag behind the one that received the create.
         return [name for name in await children_or_none(self._ops, self._parent) if name.startswith(self._prefix)]
 
-    async def without_twins(self, names: list[str]) -> list[str]:
+    async def without_duplicates(self, names: list[str]) -> list[str]:
         """Delete duplicates from creates that were applied after the search for them. Returns the other `names`."""
-        if not self._lost_an_answer:
+        if not self._lost_a_reply:
             return names
         duplicates = [name for name in names if name.startswith(self._prefix) and name != self.name]
         for name in duplicates:
@@ -212,7 +212,7 @@ class ProtectedZnode:
     async def delete(self) -> bool:
         """Delete the znode, whose name is never reused. Returns False if it was certainly gone already."""
         was_there = await self._delete(self.name) if self.name else False
-        if self._lost_an_answer:
+        if self._lost_a_reply:
             for name in await retry(self._search):
                 await self._delete(name)
         return was_there
@@ -246,11 +246,11 @@ class Lookout:
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self.closed = False
-        self.heard: EventType | None = None
+        self.event_type: EventType | None = None
         self._wake = wake
 
     def put(self, event: WatchEvent) -> None:
-        self.heard = event.type
+        self.event_type = event.type
         self.closed = True
         self._wake()
 

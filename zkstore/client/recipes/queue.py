@@ -185,7 +185,7 @@ class Queue(QueueSite):
                 f"an item for {self.path} has {len(data):,} bytes, and the most is {_DATA_BYTES_MAX:,}; "
                 "store it elsewhere and put its address"
             )
-        await self._once(self.path, partial(self._append, data, None))
+        await self._write_once(self.path, partial(self._append, data, None))
 
     async def _append(self, data: bytes, instead_of: str | None, marker: Ticket) -> None:
         def fill(transaction: Transaction) -> None:
@@ -195,12 +195,12 @@ class Queue(QueueSite):
 
         prefix = child_of(self._folders.items, "item-")
         try:
-            await marker.spend(fill)
+            await marker.commit(fill)
         except NoNodeError as error:
             if error.path != prefix:
                 raise
             await self._ensure(marker.ops, self._folders.items)
-            await marker.spend(fill)
+            await marker.commit(fill)
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
         """Wait for the oldest free item. It is finished when the block ends without an error.
@@ -311,7 +311,9 @@ class Queue(QueueSite):
 
         Raises NoNodeError if it is no longer among the dead items.
         """
-        await self._once(self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id)))
+        await self._write_once(
+            self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id))
+        )
         error = child_of(self._folders.errors, dead.id)
         await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_there, path=error)))
 
@@ -393,7 +395,7 @@ class _TakeAttempt:
         marker, path = Ticket(self._ops, item.znode), child_of(self._folders.items, item.id)
         item._unanswered_commits += 1
         try:
-            await marker.spend(fill)
+            await marker.commit(fill)
         except RequestError as error:
             item._unanswered_commits -= 1
             if error.path not in (item.znode, path) or not isinstance(error, NoNodeError | BadVersionError):
@@ -428,7 +430,7 @@ class _TakeAttempt:
                 delay_ms = queue.retry_delay_ms if item._requeue_ms is None else item._requeue_ms
                 await self._return(found, delay_ms, is_try=False)
             elif queue._is_used_up(item.tries):
-                await search.bury(found, found.stat.version + 1, _text_of(item._failure))
+                await search.move_to_dead(found, found.stat.version + 1, _text_of(item._failure))
             elif isinstance(item._failure, Exception):
                 delay_ms, text = queue._delay_ms_after(item.tries), _text_of(item._failure)
                 _log.info(

@@ -327,7 +327,7 @@ class Search:
                 if misses > _MISSES_MAX + cursor.size // _NAMES_PER_READ:  # A new listing is cheaper.
                     cursor.free, cursor.next = [], None
             elif self._queue._is_used_up(found.tries):
-                await self.bury(found, found.stat.version, _NO_ERROR)
+                await self.move_to_dead(found, found.stat.version, _NO_ERROR)
             else:
                 return found
         return None
@@ -407,7 +407,7 @@ class Search:
             transaction.delete(child_of(path, name))
         return transaction.delete(path, version=version)
 
-    async def bury(self, found: FreeItem, version: int, error_text: str) -> None:
+    async def move_to_dead(self, found: FreeItem, version: int, error_text: str) -> None:
         """Move an item to the dead items."""
         queue, folders, name = self._queue, self._folders, found.name
         while True:

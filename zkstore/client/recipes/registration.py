@@ -128,7 +128,7 @@ class Registration:
         self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
         self._attempt: _Attempt | None = None
         self._lease: SessionLease | None = None  # the session in which the znode was last seen
-        self._lookout: tuple[str, Lookout] | None = None
+        self._watch: tuple[str, Lookout] | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
         self._other_owner = 0  # the other session that holds the name
         self._refusal: ZkStoreError | None = None
@@ -237,7 +237,7 @@ class Registration:
     async def _withdraw(self) -> None:
         self._is_wanted = False
         self._wake()
-        self._moved.ring()
+        self._moved.notify()
         with anyio.move_on_after(_LEAVE_S_MAX, shield=True):
             while self._is_running and self._client.state.is_connected:
                 await self._moved.wait()
@@ -257,7 +257,7 @@ class Registration:
 
     def _wake(self) -> None:
         self._is_due = True
-        self._woken.ring()
+        self._woken.notify()
 
     # --- the background task ----------------------------------------------------------------------
 
@@ -274,7 +274,7 @@ class Registration:
                     undo()
                     if self._lease is not None and lease.is_over and not lease._is_closed:
                         self._log_missing("its session was lost")
-                    self._lease = self._lookout = None
+                    self._lease = self._watch = None
         except Exception as error:  # noqa: BLE001 - the user's task raises it
             self._failure = error
             if self._is_entered and not isinstance(error, SessionLostError):
@@ -283,7 +283,7 @@ class Registration:
             if self._is_wanted and self._failure is None:
                 self._failure = SessionLostError("the client is closed")
             self._is_running = False
-            self._moved.ring()
+            self._moved.notify()
 
     async def _maintain(self, lease: SessionLease) -> None:
         if self._owner:
@@ -300,7 +300,7 @@ class Registration:
                 if self._is_entered and str(error) != str(self._refusal):
                     _log.warning("cannot maintain %s, and will try again: %s", self._path, error)
                 self._refusal, pause_s = error, _RETRY_AFTER_ERROR_S
-            self._moved.ring()
+            self._moved.notify()
             if not self._is_due:
                 with anyio.move_on_after(pause_s):
                     await self._woken.wait()
@@ -363,19 +363,19 @@ class Registration:
 
     async def _read_and_watch(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
         """Read the znode, and watch it."""
-        if self._lookout is not None and self._lookout[0] != self._path:
+        if self._watch is not None and self._watch[0] != self._path:
             await self._stop_watching(lease)
-        watch = Lookout(self._wake) if self._lookout is None or self._lookout[1].closed else None
+        watch = Lookout(self._wake) if self._watch is None or self._watch[1].closed else None
         try:
             found = await lease.client.get(self._path, watch=watch)
         except NoNodeError:
             return None
         if watch is not None:
-            self._lookout = self._path, watch
+            self._watch = self._path, watch
         return found
 
     async def _stop_watching(self, lease: SessionLease) -> None:
-        watched, self._lookout = self._lookout, None
+        watched, self._watch = self._watch, None
         if watched is not None and not watched[1].closed:
             watched[1].closed = True
             await lease.client._drop_abandoned_watch(watched[0])

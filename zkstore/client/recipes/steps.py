@@ -66,7 +66,7 @@ class Site:
         else:
             await retry(partial(make_within, ops, self.path, path, self._acl))
 
-    async def _once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
+    async def _write_once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
         """Call `write` with a commit marker below `parent`. Retry in the next session if it certainly wrote nothing."""
         while True:
             ops = (await self._client.session_lease(is_patient=False)).client
@@ -91,7 +91,7 @@ class Site:
                     self.path, reason=f"you need the rights to create and delete below {parent}"
                 ) from None
             finally:
-                if not marker.is_spent:
+                if not marker.is_committed:
                     await clean_up(self._client, partial(marker.discard, parent))
 
 
@@ -101,7 +101,7 @@ class Ticket:
     def __init__(self, ops: Operations, path: str) -> None:
         self.ops = ops
         self.path = path
-        self.is_spent = False
+        self.is_committed = False
         self.is_in_doubt = False
         self.was_inferred = False  # No reply confirmed the commit, but the marker is gone.
         self._version = 0
@@ -123,7 +123,7 @@ class Ticket:
             if not self._version:
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
 
-    async def spend(self, fill: Callable[[Transaction], object]) -> None:
+    async def commit(self, fill: Callable[[Transaction], object]) -> None:
         """Commit the writes that `fill` adds, exactly once. After a RequestError the marker can be used again."""
         sends = 0
 
@@ -147,12 +147,12 @@ class Ticket:
             return True
 
         try:
-            self.is_spent = await retry(attempt)
+            self.is_committed = await retry(attempt)
         except RequestError:
             self.is_in_doubt = False
             raise
         self.is_in_doubt = False
-        if not self.is_spent:
+        if not self.is_committed:
             raise ConnectionLossError(
                 f"a write with {self.path} failed {sends} times in a row, and was not done; "
                 "it may be larger than the server accepts"

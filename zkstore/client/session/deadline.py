@@ -68,7 +68,7 @@ class Deadline:
             basis_s = max(self._confirmed_s, self._presumed_s) if self.reliers else self._heard_s
             self.at_s = basis_s + self.timeout_s * (1 - MARGIN)
 
-    def note_handshake(self, sent_s: float, timeout_s: float) -> None:
+    def on_handshake(self, sent_s: float, timeout_s: float) -> None:
         """Record a reconnect. Requests that the previous server may not have reported to the leader no longer count."""
         if timeout_s > self.timeout_s:  # The longer timeout does not apply to earlier requests.
             self._confirmed_s -= timeout_s - self.timeout_s
@@ -79,7 +79,7 @@ class Deadline:
         self.written_s = float("-inf")
         self._update()
 
-    def note_answer(self, sent_s: float, now_s: float) -> None:
+    def on_reply(self, sent_s: float, now_s: float) -> None:
         """Record the reply to a request that was sent at `sent_s`."""
         with self._lock:
             self._heard_s = max(self._heard_s, sent_s)
@@ -91,7 +91,7 @@ class Deadline:
             if not self.reliers:
                 self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)
 
-    def note_commit(self, sent_s: float, now_s: float) -> None:
+    def on_commit(self, sent_s: float, now_s: float) -> None:
         """Record the commit of a write that was sent at `sent_s`."""
         self.written_s = now_s
         with self._lock:

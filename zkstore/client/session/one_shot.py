@@ -99,7 +99,7 @@ class OneShotSession:
     def host(self) -> str:
         return self._server.host
 
-    async def introduce(self, identities: Iterable[tuple[str, bytes | None]]) -> None:
+    async def send_identities(self, identities: Iterable[tuple[str, bytes | None]]) -> None:
         """Send the client's identities. A rejection is raised by the next request."""
         for scheme, credential in identities:
             if scheme == sasl_login.SCHEME:
@@ -201,7 +201,7 @@ def open_session(
             response, frames = finish(shake_hands(connection, request))
             if response.timeout_ms > 0:
                 session = OneShotSession(connection, address, response.timeout_ms, frames)
-                finish(session.introduce(identities))
+                finish(session.send_identities(identities))
                 stream = None
                 return session
         except (OSError, ConnectionLossError, ProtocolError):

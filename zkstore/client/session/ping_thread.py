@@ -124,9 +124,9 @@ class PingThread:
         (code,) = unpack_int32(frame, 12)
         # Do not extend the deadline at the last moment: the other thread may just have seen it pass.
         if code not in OF_NO_SESSION and self.life.time_left_s > deadline.timeout_s * MARGIN:
-            deadline.note_answer(sent_s, now_s)
+            deadline.on_reply(sent_s, now_s)
             if request is _WRITE and code == 0 and is_committed(frame):
-                deadline.note_commit(sent_s, now_s)
+                deadline.on_commit(sent_s, now_s)
         return True
 
 

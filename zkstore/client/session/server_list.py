@@ -117,7 +117,7 @@ class ServerList:
         name.look_up_began_s, name.fresh_until_s = None, self._loop.now() + _DNS_CACHE_S
         release(self._looked_up)
 
-    def patience_s(self, whole_s: float, patience_s_max: float) -> float:
+    def attempt_timeout_s(self, whole_s: float, patience_s_max: float) -> float:
         """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
         return min(patience_s_max, whole_s / len(self) * 2.0 ** min(self._timeouts // len(self), 10))
 
@@ -148,7 +148,7 @@ class ServerList:
         self._failures.clear()
         self._timeouts = 0
 
-    def troubles(self) -> str:
+    def failure_summary(self) -> str:
         """Return a message that says what went wrong with each server since the last connection."""
         lines = []
         for name in sorted(self._names, key=lambda name: name.address):

@@ -210,7 +210,7 @@ class Session:
         self.last_zxid = 0
         self.watches = watches
         self.connections = 0  # the number of connections established so far
-        self.followers: dict[int, Follower] = {}  # by stream number
+        self.stream_receivers: dict[int, Follower] = {}  # by stream number
         self.life: Lifetime | None = None
         self.is_started = False
         # If False, opening does not wait for a connection, and requests wait only for a limited time.
@@ -285,7 +285,7 @@ class Session:
     @property
     def failure(self) -> str:
         """Why no server could be reached since the last connection, or else why that connection ended."""
-        return (self.is_started and self.server is None and self._servers.troubles()) or self._loss_reason
+        return (self.is_started and self.server is None and self._servers.failure_summary()) or self._loss_reason
 
     @property
     def is_closed(self) -> bool:
@@ -304,7 +304,7 @@ class Session:
         """Whether the session belongs to the parent of this forked process."""
         return self.is_started and self._pid != os.getpid()
 
-    def check_home(self) -> None:
+    def check_caller(self) -> None:
         """Raise RuntimeError unless the caller runs in the session's process and loop."""
         if not self.is_started:
             raise RuntimeError(
@@ -386,9 +386,9 @@ class Session:
         if self._ended is not None:
             raise self._ended()
         if self._pid != os.getpid() or not self._loop.is_current():
-            self.check_home()
+            self.check_caller()
         if life is not None:
-            self.heed_deadline()
+            self.check_deadline()
             if life.failure is not None:
                 raise life.failure()
         if opcode == _AUTH:
@@ -410,16 +410,16 @@ class Session:
         sender, self._sender = self._sender, None
         release(sender)
 
-    async def live(self, *, is_patient: bool = True) -> Lifetime:
+    async def wait_for_session(self, *, is_patient: bool = True) -> Lifetime:
         """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
         if self._ended is None:
-            self.check_home()
+            self.check_caller()
         if not self._has_leases:
             self._has_leases = True
             self._renews = self._renews is not False
-            self.look_again()
+            self.reschedule_timers()
         while True:
-            self.heed_deadline()
+            self.check_deadline()
             if self.life is not None and self.life.failure is None:
                 return self.life
             if self._is_closing and self._ended is None:
@@ -531,7 +531,7 @@ class Session:
                 await self._tasks.pop().join()
 
         if self._ended is None or (waits_for_tasks and self._loop.is_current()):
-            self.check_home()
+            self.check_caller()
             await Task(self._loop, close).join()
 
     def _end_closed(self) -> None:
@@ -574,7 +574,7 @@ class Session:
         """Handle the end of the session. A client that renews sessions continues, and any other ends."""
         failure = partial(SessionLostError, f"session {hex_text(self.session_id)} {how}")
         if self._ended is None and not self._is_closing:
-            troubles = self._servers.troubles() if may_live and self.server is None else ""
+            troubles = self._servers.failure_summary() if may_live and self.server is None else ""
             self._log.lost_session(str(failure()), troubles, self.watches.paths(), renews=bool(self._renews))
         if not self._renews:
             self._end(SessionState.EXPIRED, failure)
@@ -602,13 +602,13 @@ class Session:
 
     # --- timers -----------------------------------------------------------------------------------
 
-    def heed_deadline(self) -> None:
+    def check_deadline(self) -> None:
         """Abandon the session if it is past its deadline."""
         life = self.life
         if self._renews is not None and life is not None and life.failure is None and life.now() >= life.deadline.at_s:
             self._expire(f"was given up: no server confirmed it within {self.timeout_ms} ms", may_live=True)
 
-    def look_again(self) -> None:
+    def reschedule_timers(self) -> None:
         """Wake `_run_timers` if a change has made something due earlier than it planned."""
         if self.life is not None and self._loop.now() + self._wait_s() < self._wake_at_s - _DEADLINE_POLL_S:
             release(self._timer)
@@ -616,7 +616,7 @@ class Session:
     async def _run_timers(self) -> None:
         loop = self._loop
         while True:
-            self.heed_deadline()
+            self.check_deadline()
             server = self.server
             for at_s, act in self._timers():
                 if at_s <= loop.now() + _EARLY_S and self.server is server:
@@ -687,7 +687,7 @@ class Session:
     def _send_probe(self) -> None:
         def note_answer(_code: int) -> None:
             self._probed_s = self._loop.now()
-            self.look_again()
+            self.reschedule_timers()
 
         self._probed_s = self._loop.now()
         self._probe = self._enqueue(Opcode.MULTI, PROBE_BODY, note_answer, None)
@@ -730,9 +730,9 @@ class Session:
         """Return how long one server may take to grant the session, so that the others are tried in time."""
         timeout_s, life = self.timeout_ms / 1000, self.life
         if life is None:
-            return self._servers.patience_s(min(timeout_s, self._connect_timeout_ms / 1000), timeout_s)
+            return self._servers.attempt_timeout_s(min(timeout_s, self._connect_timeout_ms / 1000), timeout_s)
         if not life.time_left_s:
-            return self._servers.patience_s(timeout_s, timeout_s)
+            return self._servers.attempt_timeout_s(timeout_s, timeout_s)
         return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
 
     async def _use_server(self, server: KnownServer) -> bool:
@@ -759,7 +759,7 @@ class Session:
                     raise
                 if response.timeout_ms > 0:
                     rest += await sasl_login.log_in_first(connection, self._identities, address.host)
-                self.heed_deadline()
+                self.check_deadline()
                 if self._connection_scope.cancel_called or self._ended is not None:
                     return False
                 self._servers.note_connected()
@@ -771,7 +771,7 @@ class Session:
                 self._on_connected(server, response, sent_s)
                 if relay is not None:
                     relay.life = self.life
-                await self._converse(connection, rest)
+                await self._run_connection(connection, rest)
         except AuthFailedError as error:
             self._give_up(SessionState.AUTH_FAILED, partial(copy, error))
         except (OSError, ConnectionLossError, ProtocolError) as error:
@@ -843,7 +843,7 @@ class Session:
         self._sent_s = self._received_s = self._loop.now()
         self._probed_s = self._sent_s if self._probe in self._waiting else float("-inf")
         if life is not None and life.failure is None and life.session_id == self.session_id:
-            life.deadline.note_handshake(sent_s, timeout_s)
+            life.deadline.on_handshake(sent_s, timeout_s)
         else:
             self.life = Lifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
             if life is not None:  # It is still alive only if a read-only server granted it.
@@ -854,7 +854,7 @@ class Session:
         self._set_state(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
         release(self._timer)
 
-    async def _converse(self, connection: ServerConnection, frames: list[bytes]) -> None:
+    async def _run_connection(self, connection: ServerConnection, frames: list[bytes]) -> None:
         """Send and receive until the connection is lost."""
         server, is_loop_ending = self.server, False
         helpers = [self.spawn(partial(self._send_requests, connection))]
@@ -925,7 +925,7 @@ class Session:
 
     def _dequeue_frames(self) -> bytes:
         """Move the requests that can be sent now from the queue to those in flight, and return their frames."""
-        self.heed_deadline()
+        self.check_deadline()
         if self.server is None:
             return b""
         now_s, sent, untried, frames = self._loop.now(), self._sent, self._untried, []
@@ -957,7 +957,7 @@ class Session:
 
     def _handle_frames(self, frames: list[bytes]) -> None:
         """Process frames from the server: watch events, and replies to the oldest requests in flight."""
-        self.heed_deadline()  # Check first, because no reply may revive a session that is past its deadline.
+        self.check_deadline()  # Check first, because no reply may revive a session that is past its deadline.
         now_s = self._received_s = self._loop.now()
         sent, answered_sent_s, written_s = self._sent, None, None
         for frame in frames:
@@ -972,7 +972,7 @@ class Session:
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
                 self._handle_special_xid(xid, zxid, code, body)
             elif xid == XID_MIRROR:
-                if (follower := self.followers.get(body.int32())) is not None:
+                if (follower := self.stream_receivers.get(body.int32())) is not None:
                     follower.take(zxid, frame[_REPLY_HEAD.size :])
             elif not sent or sent[0].xid != xid:
                 raise ProtocolError(f"a reply to request {xid}, which is not the next one")
@@ -994,9 +994,9 @@ class Session:
                 self._log.went_back(self._former_zxid, self.last_zxid)
             self._former_zxid = 0
         if self.life is not None and answered_sent_s is not None:
-            self.life.deadline.note_answer(answered_sent_s, now_s)
+            self.life.deadline.on_reply(answered_sent_s, now_s)
             if written_s is not None:
-                self.life.deadline.note_commit(written_s, now_s)
+                self.life.deadline.on_commit(written_s, now_s)
 
     def _note_tried(self, opcode: int, code: int) -> None:
         if code == _UNIMPLEMENTED:
@@ -1011,7 +1011,7 @@ class Session:
         elif xid == XID_SET_WATCHES:
             if code != 0:
                 raise ProtocolError(f"the server refused to set our watches again (code {code})")
-            self.watches.note_retold()
+            self.watches.on_set_watches_reply()
         elif not self._sent_identities:
             raise ProtocolError("a reply to an auth packet that was not sent")
         elif code == _AUTH_FAILED:
@@ -1023,7 +1023,7 @@ class Session:
         if state is self.state:
             return
         self.state = state
-        for follower in self.followers.values():
+        for follower in self.stream_receivers.values():
             follower.lose()
         self._listeners = list(filter(_has_receiver, self._listeners))
         for listener in self._listeners:

@@ -110,7 +110,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
 
     def close(self) -> None:
         self.closed, self._reference = True, None
-        self._arrival.ring()
+        self._arrival.notify()
 
     def put(self, event: WatchEvent) -> None:
         """For the client: add an event."""
@@ -120,7 +120,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             self.fail(WatchOverflowError(f"{WATCH_EVENTS_MAX} events were unread; the watch ended at {event.path}"))
             return
         self._events.append(event)
-        self._arrival.ring()
+        self._arrival.notify()
         # The thread lives only while events are pending, so a watch that has fired leaves no thread behind.
         if self._callback is not None and self._calling.try_acquire():
             try:
@@ -188,8 +188,8 @@ class BlockingIterator(BlockingFeed[T]):
         if not job.done.wait(deadline):
             # Let the loop run briefly, so that a timeout of 0 finds an item that is ready.
             with time_limit(CLEAN_UP_S_MAX * 1000):
-                self._loop.look(bool)
-                self._loop.look(bool)
+                self._loop.run_sync(bool)
+                self._loop.run_sync(bool)
             if not job.done.is_set:
                 raise TimeoutError(_TIMED_OUT)
         self._next = None

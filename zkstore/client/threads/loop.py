@@ -80,12 +80,12 @@ class LoopJob(Generic[T]):
         try:
             self._value = await self._function()
         except asyncio.CancelledError:
-            self.refuse(loop.end)
+            self.reject(loop.end)
         except BaseException as error:  # noqa: BLE001 - `result` raises it in the thread that asked.
             self._error, self._traceback = error_for_threads(error), error.__traceback__
         self.done.set()
 
-    def refuse(self, why: str) -> None:
+    def reject(self, why: str) -> None:
         self._error = SessionLostError(why)
         for latch in (self.done, *self._latches):
             latch.set()
@@ -207,7 +207,7 @@ class LoopThread:
     def _finish(self) -> None:
         self._is_ended, self._pid = True, 0
         for job in list(self._jobs):
-            job.refuse(self.end)
+            job.reject(self.end)
         self.begin_jobs()
         _running.discard(self)
         self._gone.set()
@@ -226,7 +226,7 @@ class LoopThread:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
         return self._run_job(LoopJob(function), deadline_in(None)).result()
 
-    def look(self, function: Callable[[], T]) -> T:
+    def run_sync(self, function: Callable[[], T]) -> T:
         """Run a non-blocking function between two steps of the loop, or in this thread if the loop is not running."""
 
         async def in_loop() -> T:
@@ -308,7 +308,7 @@ class LoopThread:
             while True:
                 job = self._waiting.popleft()
                 if self._is_ended:
-                    job.refuse(self.end)
+                    job.reject(self.end)
                 else:
                     self._jobs.add(job)  # asyncio keeps only weak references to its tasks.
                     job.task = self._loop.create_task(self._do(job))

@@ -92,14 +92,14 @@ class BlockingTransaction(Twin[Transaction]):
     results = Shown[list[str | Stat | None]]()
 
     def __enter__(self) -> Self:
-        self._loop.look(self._inner._enter_block)
+        self._loop.run_sync(self._inner._enter_block)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is None:
             self._call(partial(self._inner.__aexit__, None))
         else:
-            self._loop.look(self._inner._leave_block)
+            self._loop.run_sync(self._inner._leave_block)
 
 
 class BlockingHistory(Twin[History]):
@@ -328,7 +328,7 @@ class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
             value = read(mirror._znodes)
             if mirror._copy.edits == edits:
                 return value
-        return self._loop_thread.look(lambda: read(mirror))
+        return self._loop_thread.run_sync(lambda: read(mirror))
 
     def __getitem__(self, path: str) -> Znode:
         if (znode := self._read(lambda znodes: znodes.get(path))) is None:
@@ -395,7 +395,7 @@ class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
             return self._fallback
         mirror, known = self._object._mirror, self._known
         if known[0] != mirror._change_count:
-            known = self._known = self._loop_thread.look(lambda: (mirror._change_count, self._content()))
+            known = self._known = self._loop_thread.run_sync(lambda: (mirror._change_count, self._content()))
         return known[1]
 
     def __getitem__(self, name: str) -> T:
@@ -460,7 +460,7 @@ class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
         """The last good value. Reading it sends no request. Do not change it in place: use `update`."""
         if self._shows_fallback():
             return self._fallback
-        return self._content() if self._block is not None else self._loop_thread.look(lambda: self._object.value)
+        return self._content() if self._block is not None else self._loop_thread.run_sync(lambda: self._object.value)
 
     @like(LiveSetting.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[T]:
@@ -583,7 +583,7 @@ class BlockingPartitioner(Twin[Partitioner]):
                 held._give_up("its partition goes to another member")
                 over.set()
                 with anyio.CancelScope(shield=True) as waiting:
-                    undo = held._term.on_end(waiting.cancel)  # Without a session, nothing is left to hand over.
+                    undo = held._lease.on_end(waiting.cancel)  # Without a session, nothing is left to hand over.
                     await ended.wait()
                 undo()
                 raise

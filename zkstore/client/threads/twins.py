@@ -56,7 +56,7 @@ class Twin(Generic[A]):
     def __repr__(self) -> str:
         if self._loop_thread.is_inherited:
             return f"<{type(self).__name__} of the parent process>"
-        return f"<blocking {self._loop.look(self._inner.__repr__).removeprefix('<')}"
+        return f"<blocking {self._loop.run_sync(self._inner.__repr__).removeprefix('<')}"
 
     @property
     def _loop(self) -> LoopThread:
@@ -94,10 +94,10 @@ class Twin(Generic[A]):
         return self._loop.call(function)
 
     def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
-        return BlockingIterator(self._loop, self._loop.look(function))
+        return BlockingIterator(self._loop, self._loop.run_sync(function))
 
     def _wrap(self, wrapper: type[W], function: Callable[[], Any]) -> W:
-        given = wrapper(self._loop, self._loop.look(function))
+        given = wrapper(self._loop, self._loop.run_sync(function))
         given._make = functools.partial(self._wrap, wrapper, function)
         return given
 
@@ -346,7 +346,7 @@ def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, 
     """Wrap a synchronous method whose result needs no wrapper."""
 
     def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._loop.look(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
+        return self._loop.run_sync(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
 
     return like(method)(call)
 
@@ -364,7 +364,7 @@ def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W
     """Wrap a synchronous method that returns `self`."""
 
     def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
-        self._loop.look(_bound(self, method, args, kwargs))
+        self._loop.run_sync(_bound(self, method, args, kwargs))
         return self
 
     return like(method, "Self")(call)

@@ -106,7 +106,7 @@ class ThreadBell:
     def __init__(self) -> None:
         self.next = ThreadLatch()
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         rung, self.next = self.next, ThreadLatch()
         rung.set()
 
@@ -132,7 +132,7 @@ class Mutex:
 
     def release(self) -> None:
         self._lock.release()
-        self._released.ring()
+        self._released.notify()
 
 
 def in_thread(function: Callable[[], object]) -> None:

@@ -124,7 +124,7 @@ class HttpConnection:
             except HttpError as error:
                 response = error.response
             await self._send(response, is_head=is_head)
-        self._slot.wait()
+        self._slot.mark_idle()
         return self._http.our_state is h11.DONE and self._http.their_state is h11.DONE
 
     async def _linger(self) -> None:

@@ -53,7 +53,7 @@ class Request:
     own_port: int = 0
     is_secure: bool = False
     rest: str = ""
-    locality: Locality = Locality.STRANGER
+    locality: Locality = Locality.UNTRUSTED
     unknown_name: str = ""
 
     async def read(self) -> bytes:
@@ -66,7 +66,7 @@ class Request:
         return self.locality >= Locality.LOCAL
 
     @property
-    def is_owners(self) -> bool:
+    def is_from_owner(self) -> bool:
         """Whether the request carries the owner's token."""
         return self.locality is Locality.OWNER
 

@@ -22,7 +22,7 @@ def shown(request: Request) -> list[str]:
 
 def answer(request: Request) -> Response:
     """Store the link's token in a cookie, and redirect to the web UI without it. Raises HttpError."""
-    if not request.is_owners:
+    if not request.is_from_owner:
         raise HttpError(
             403,
             "this link is from before the server's last start, or you are not on the server's machine; `zkstore link`"

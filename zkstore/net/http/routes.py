@@ -44,7 +44,7 @@ class Route(NamedTuple):
         """Whether a link on any site may lead to this route."""
         return self.method == "GET" and not self.changes
 
-    async def answer(self, request: Request) -> Response:
+    async def handle(self, request: Request) -> Response:
         """Call the handler, with `Request.rest` filled in."""
         rest = request.path[len(self.path) - 1 :] if self.path.endswith("*") else ""
         return await self.handler(replace(request, rest=rest))

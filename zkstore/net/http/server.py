@@ -80,7 +80,7 @@ class HttpServer:
                         raise
                     if self._should_log(text := f"cannot accept HTTP connections: {error.strerror}"):
                         logger.error("%s", text)
-                    await trio.sleep(0 if self._slots.close_one() else _PAUSE_S)
+                    await trio.sleep(0 if self._slots.evict_one() else _PAUSE_S)
                     continue
                 with ExitStack() as closing, suppress(OSError):  # The client may have disconnected already.
                     closing.callback(stream.socket.close)
@@ -154,9 +154,9 @@ class HttpServer:
         if not route.is_same_for_all:
             request = await self._with_caller(request)
         if request.is_local or route.takes_any_host:
-            slot.hold()
+            slot.mark_busy()
         else:
-            request = replace(request, body=slot.waiting_for(request.body))
+            request = replace(request, body=slot.read_body(request.body))
             await slot.take_turn()
         is_kept = request.is_local
         try:
@@ -166,9 +166,9 @@ class HttpServer:
             is_kept = is_kept or response.is_endless
         finally:
             if is_kept:
-                slot.hold()
+                slot.mark_busy()
             else:
-                slot.wait()
+                slot.mark_idle()
         return response
 
     async def _with_caller(self, request: Request) -> Request:
@@ -182,7 +182,7 @@ class HttpServer:
         if owner_link.is_followed(request):
             return owner_link.answer(request)
         try:
-            return await route.answer(request)
+            return await route.handle(request)
         except HttpError:
             raise
         except Exception as error:
@@ -195,7 +195,7 @@ class HttpServer:
         now_ms = int(trio.current_time() * 1000)
         for what, count in self._log_throttle.due(now_ms):
             logger.error("%d more times: %s", count, what)
-        return self._log_throttle.may_say(text, now_ms)
+        return self._log_throttle.should_log(text, now_ms)
 
 
 async def _demand_tls(_: Request) -> Response:

@@ -41,11 +41,11 @@ class Slots:
 
     async def take(self, address: str) -> Slot:
         """Return a slot for a connection from `address`, evicting an idle connection if necessary."""
-        while len(self.taken) >= self._count_max and not self.close_one():
+        while len(self.taken) >= self._count_max and not self.evict_one():
             await trio.sleep(_GRACE_S)
         return Slot(self, address)
 
-    def close_one(self) -> bool:
+    def evict_one(self) -> bool:
         """Evict the oldest idle connection of the address that has the most. Return False if none can be evicted."""
         if not self.waiting:
             return False
@@ -66,17 +66,17 @@ class Slot:
         self._slots = slots
         self._has_turn = False
         slots.taken.add(self)
-        self.wait()
+        self.mark_idle()
 
     def close(self) -> None:
         """End the connection, and free the slot."""
         self._slots.taken.discard(self)
-        self.wait()
+        self.mark_idle()
         self.scope.cancel()
 
-    def wait(self) -> None:
+    def mark_idle(self) -> None:
         """Mark the connection as waiting for its client, which makes it eligible for eviction."""
-        self.hold()
+        self.mark_busy()
         self._slots.streaming.discard(self)
         if self in self._slots.taken:
             self._slots.waiting[self] = trio.current_time()
@@ -84,9 +84,9 @@ class Slot:
     def note_progress(self) -> None:
         """Restart the idle time, because the client has read something."""
         if self in self._slots.waiting:
-            self.wait()
+            self.mark_idle()
 
-    def hold(self) -> None:
+    def mark_busy(self) -> None:
         """Protect the connection from eviction, and release its turn if it has one."""
         self._slots.waiting.pop(self, None)
         if self._has_turn:
@@ -96,7 +96,7 @@ class Slot:
     async def take_turn(self) -> None:
         """Wait for a turn to process a remote caller's request, then protect the connection from eviction."""
         await self._slots.turns.acquire()
-        self.hold()
+        self.mark_busy()
         self._has_turn = True
 
     def begin_stream(self, *, is_local: bool) -> None:
@@ -106,10 +106,10 @@ class Slot:
             raise HttpError(503, text, {"Retry-After": "5"})
         self._slots.streaming.add(self)
 
-    async def waiting_for(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    async def read_body(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Yield a remote caller's body, giving up the turn while waiting for each chunk."""
         while True:
-            self.wait()
+            self.mark_idle()
             piece = await anext(body, None)
             await self.take_turn()
             if piece is None:

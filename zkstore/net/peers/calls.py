@@ -63,7 +63,7 @@ class Calls:
         """Dial once, and put the result in `arrivals`."""
         dialler = self._gossip().dialler(server_id)
         if dialler is None:
-            self._log.complain(f"no link to server {server_id}: it is not a member of the ensemble")
+            self._log.log(f"no link to server {server_id}: it is not a member of the ensemble")
             self.arrivals.put(server_id, link, None)
         else:
             self.arrivals.put(server_id, link, await self.dial(server_id, dialler))
@@ -88,8 +88,8 @@ class Calls:
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
         connection.server_id, connection.link = server_id, link
         connection.purpose = GOSSIP if link is None else LINK
-        connection.introduction = calling = Calling(greeting, connection.purpose, server_id)
-        connection.outbox.put(calling.first_words)
+        connection.handshake = calling = Calling(greeting, connection.purpose, server_id)
+        connection.outbox.put(calling.hello_bytes)
         return connection
 
     def incoming(
@@ -102,7 +102,7 @@ class Calls:
             tls = PeerTls(self._certificates.context, None)
         connection = PeerConnection(accepted, where, is_dialled=False, tls=tls)
         connection.may_be_plain = encryption is Encryption.EITHER
-        connection.introduction = Answering(greeting, partial(self._doubt_of, connection), connection.host)
+        connection.handshake = Answering(greeting, partial(self._doubt_of, connection), connection.host)
         return connection
 
     def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
@@ -110,7 +110,7 @@ class Calls:
         names = connection.certificate_names
         if names is None or self._certificates is None or not self._certificates.checks_callers:
             return ""
-        return self._verifier.doubt(hello, names, connection.host, is_proved=is_proved)
+        return self._verifier.mismatch(hello, names, connection.host, is_proved=is_proved)
 
     def _look_up(self, dialler: Dialler) -> None:
         assert self.nursery is not None, "the peer port is not running"
@@ -136,7 +136,7 @@ class Vouching:
         self._look_up = look_up
         self._candidates: dict[int, tuple[float, Dialler]] = {}
 
-    def doubt(self, hello: Hello, names: CertificateNames, calls_from: str, *, is_proved: bool) -> str:
+    def mismatch(self, hello: Hello, names: CertificateNames, calls_from: str, *, is_proved: bool) -> str:
         """Return why the certificate is not the sender's, or "" if it is.
 
         `is_proved` says whether the sender has proved that it knows the ensemble's secret.
@@ -145,14 +145,14 @@ class Vouching:
         member = self._member_of(sender)
         if member is not None:
             wanted = [host for host, _ in member.addresses]
-            if any(map(names.fit, [*wanted, *(each for host in wanted for each in member.leads_to.get(host, ()))])):
+            if any(map(names.matches, [*wanted, *(each for host in wanted for each in member.resolved.get(host, ()))])):
                 return ""
             line = " or ".join(dict.fromkeys(wanted))
             return (
                 f"server {sender} shows a certificate for {names}, and its line says {line}: give it one that names "
                 f"that host, {_OPT_OUT_ADVICE}"
             )
-        if is_proved or names.fit(calls_from):
+        if is_proved or names.matches(calls_from):
             return ""
         return self._non_member_mismatch(hello, names, calls_from)
 
@@ -168,8 +168,8 @@ class Vouching:
                 del self._candidates[next(iter(self._candidates))]
             self._look_up(candidate)
         here = address_of(calls_from)
-        for host, addresses in candidate.leads_to.items():
-            if names.fit(host) and here in map(address_of, addresses):
+        for host, addresses in candidate.resolved.items():
+            if names.matches(host) and here in map(address_of, addresses):
                 return ""
         return (
             f"server {sender} has no server.N line here. It connects from {calls_from}, but its certificate is for "

@@ -64,7 +64,7 @@ class Outbox:
         self.unsent_bytes += len(frame)
 
     def take(self, bytes_wanted: int) -> bytes:
-        """Dequeue whole frames until they total at least `bytes_wanted`. Return b"" if the queue is empty."""
+        """Dequeue whole frames until they total at least `reserved_bytes`. Return b"" if the queue is empty."""
         if self.unsent_bytes <= bytes_wanted:
             taken = [*self._urgent, *self._ordered]
             self._urgent.clear()
@@ -90,7 +90,7 @@ class Outbox:
 class ConnectionStage(Enum):
     """The lifecycle of a peer connection."""
 
-    GREETING = "greeting"  # the other side's first frame or proof has not arrived yet
+    HANDSHAKE = "greeting"  # the other side's first frame or proof has not arrived yet
     OPEN = "open"
     ENDING = "ending"  # the last messages are being sent; further input is discarded
 
@@ -125,10 +125,10 @@ class PeerConnection:
         "_votes",
         "_votes_since_s",
         "deadline_s",
+        "handshake",
         "has_room",
         "host",
         "interest",
-        "introduction",
         "is_dialled",
         "is_paused",
         "link",
@@ -151,10 +151,10 @@ class PeerConnection:
         self.where = str(ClientAddress(where[0], where[1]))
         self.is_dialled = is_dialled
         self.may_be_plain = False
-        self.stage = ConnectionStage.GREETING
+        self.stage = ConnectionStage.HANDSHAKE
         self.purpose = ""
         self.server_id = -1
-        self.introduction: Calling | Answering | None = None
+        self.handshake: Calling | Answering | None = None
         self.link: int | None = None
         self.deadline_s: float | None = None
         self.reason: str | None = None
@@ -203,7 +203,7 @@ class PeerConnection:
         return self.reader.read(data) if self._tls is None else self._decrypt(self._tls, data)
 
     def _decrypt(self, tls: PeerTls, data: bytes) -> Iterator[bytes]:
-        yield from self.reader.read(tls.unseal(data))
+        yield from self.reader.read(tls.decrypt(data))
         if tls.is_closed:
             raise PeerGoneError("the other side has closed it")
 
@@ -283,7 +283,7 @@ class PeerConnection:
         if not tls.is_established:
             return tls.outgoing()
         try:
-            return tls.seal(self.outbox.take(_SEND_BYTES))
+            return tls.encrypt(self.outbox.take(_SEND_BYTES))
         except ssl.SSLError as error:
             self.fail(f"TLS: {error.reason or error}")
             return b""

@@ -65,7 +65,7 @@ class Dialler:
 
     def __init__(self, addresses: Sequence[Address], timeout_s: float, connect: Connect = connect) -> None:
         self.addresses = tuple(addresses)
-        self.leads_to: dict[str, frozenset[str]] = {}
+        self.resolved: dict[str, frozenset[str]] = {}
         self._timeout_s = timeout_s
         self._connect = connect
         self._lookups = trio.CapacityLimiter(_LOOKUPS_MAX)
@@ -130,7 +130,7 @@ class Dialler:
             resolved = await trio.to_thread.run_sync(
                 socket_addresses, host, port, limiter=self._lookups, abandon_on_cancel=True
             )
-        self.leads_to[host] = frozenset(target[0] for _, target in resolved)
+        self.resolved[host] = frozenset(target[0] for _, target in resolved)
         return resolved
 
 

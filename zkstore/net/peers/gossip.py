@@ -101,7 +101,7 @@ class Gossiper:
         member = self._members.get(server_id)
         return member.dialler if member is not None and member.dialler.addresses else None
 
-    def welcome(self, server_id: int, addresses: Sequence[Address], calls_from: str) -> None:
+    def add_guest(self, server_id: int, addresses: Sequence[Address], calls_from: str) -> None:
         """Remember how to dial an admitted server that has no configured address.
 
         It is dialled at the addresses that it announced. If one is not a real address, `calls_from` replaces it.
@@ -141,12 +141,12 @@ class Gossiper:
 
     # --- votes ------------------------------------------------------------------------------------
 
-    def tell(self, to: int, vote: Vote) -> None:
+    def send_vote(self, to: int, vote: Vote) -> None:
         """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
         self._votes[to] = vote
-        self.go_on(to)
+        self.send_pending(to)
 
-    def go_on(self, server_id: int) -> None:
+    def send_pending(self, server_id: int) -> None:
         """Send the server's pending vote, if a connection is ready for it."""
         connection = self._out.get(server_id) or self._in.get(server_id)
         if connection is not None and not connection.unsent_bytes:
@@ -169,7 +169,7 @@ class Gossiper:
                 member.was_open = True
             else:
                 member.called.set()
-        self.go_on(server_id)
+        self.send_pending(server_id)
         return replaced
 
     def ended(self, connection: PeerConnection) -> None:

@@ -64,7 +64,7 @@ class Greeting:
         version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
         return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability({}))
 
-    def answer(self, refusal: str, fields: Mapping[str, Any] | None = None) -> Answer:
+    def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> Answer:
         """Return the reply to a Hello, with the reason if it is refused. `fields` is None if the caller sent none."""
         own_fields = None if fields is None else self._with_ability(fields)
         return Answer(self.ability.versions.least, self.server_id, self.ensemble_id, refusal, own_fields)

@@ -35,7 +35,7 @@ class Calling:
     """
 
     def __init__(self, greeting: Greeting, purpose: str, wanted: int) -> None:
-        self.remark = ""
+        self.warning = ""
         self._greeting = greeting
         self._wanted = wanted
         self._answer = b""
@@ -45,7 +45,7 @@ class Calling:
         if secret is not None:
             own_fields |= {"nonce": proof.new_nonce(), "demands_proof": not secret.is_optional}
         hello = greeting.hello(purpose, wanted)
-        self.first_words = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
+        self.hello_bytes = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
 
     def take(self, body: bytes) -> bytes | None:
         """Process a frame, and return the reply, or None once the handshake is complete. Raises ProtocolError."""
@@ -56,7 +56,7 @@ class Calling:
         secret = self._greeting.secret
         if secret is not None and answer.sender == self._wanted and proof.is_nonce((answer.fields or {}).get("nonce")):
             self._answer = body
-            proofs = secret.prove(proof.DIALLED, self.first_words, body)
+            proofs = secret.prove(proof.DIALLED, self.hello_bytes, body)
             return encode_fields({"proofs": proofs}, self._versions)
         if secret is not None and not secret.is_optional and not answer.refusal and answer.sender == self._wanted:
             raise ProtocolError(
@@ -66,7 +66,7 @@ class Calling:
         self._greeting.check(answer, self._wanted, is_proved=secret is None or secret.is_optional)
         self._greeting.take_fields(answer.fields)
         if secret is not None:
-            self.remark = f"server {self._wanted} has no secret yet, and is accepted without proof"
+            self.warning = f"server {self._wanted} has no secret yet, and is accepted without proof"
         return None
 
     def _take_proof(self, body: bytes) -> None:
@@ -74,14 +74,14 @@ class Calling:
         assert secret is not None, "only a server with a secret requests a proof"
         fields, answer = decode_fields(body, self._versions), decode_answer(self._answer, self._versions)
         refusal = str(fields.get("refusal", ""))
-        transcript = (self.first_words, self._answer, refusal.encode("utf-8", "replace"))
-        is_proved = secret.fitting([fields.get("proof")], proof.WAS_DIALLED, *transcript) is not None
+        transcript = (self.hello_bytes, self._answer, refusal.encode("utf-8", "replace"))
+        is_proved = secret.matching([fields.get("proof")], proof.WAS_DIALLED, *transcript) is not None
         if not is_proved and not refusal:
-            self.remark = (
+            self.warning = (
                 f"server {self._wanted} has a different secret from this server; give both the same ({_SETTINGS})"
             )
             if not secret.is_optional:
-                raise ProtocolError(self.remark)
+                raise ProtocolError(self.warning)
         self._greeting.check(
             answer._replace(refusal=refusal), self._wanted, is_proved=is_proved or (secret.is_optional and not refusal)
         )
@@ -111,7 +111,7 @@ class Answering:
         doubt_of: Callable[[Hello, bool], str] = lambda hello, is_proved: "",
         calls_from: str = "",
     ) -> None:
-        self.remark = ""
+        self.warning = ""
         self._greeting = greeting
         self._doubt_of = doubt_of
         self._calls_from = calls_from
@@ -123,7 +123,7 @@ class Answering:
         try:
             return self._take_hello(body) if self._transcript is None else self._take_proofs(body, *self._transcript)
         except ProtocolError as error:
-            return Answered(encode_answer(self._greeting.answer(str(error))), refusal=str(error))
+            return Answered(encode_answer(self._greeting.hello_reply(str(error))), refusal=str(error))
 
     def _take_hello(self, body: bytes) -> Answered:
         hello = decode_hello(body, self._versions)
@@ -137,32 +137,32 @@ class Answering:
                     f"give one: set {_SETTINGS} there"
                 )
         elif proof.is_nonce(fields.get("nonce")):
-            reply = encode_answer(self._greeting.answer("", {"nonce": proof.new_nonce()}))
+            reply = encode_answer(self._greeting.hello_reply("", {"nonce": proof.new_nonce()}))
             self._transcript = body, reply
             return Answered(reply)
         elif secret.is_optional:
-            self.remark = f"server {hello.sender} has no secret yet, and is let in without proof"
+            self.warning = f"server {hello.sender} has no secret yet, and is let in without proof"
         else:
             refusal = (
                 f"server {hello.sender} gives no proof that it belongs to this ensemble: it needs the ensemble's "
                 f"secret ({_SETTINGS})"
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
-        answer = self._greeting.answer(refusal, None if hello.fields is None else self._fields_for(hello, refusal))
+        answer = self._greeting.hello_reply(refusal, None if hello.fields is None else self._fields_for(hello, refusal))
         return Answered(encode_answer(answer), None if refusal else hello, refusal)
 
     def _take_proofs(self, body: bytes, first_words: bytes, answer: bytes) -> Answered:
         hello, secret = decode_hello(first_words, self._versions), self._greeting.secret
         assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
-        shared = secret.fitting(proofs if isinstance(proofs, list) else (), proof.DIALLED, first_words, answer)
+        shared = secret.matching(proofs if isinstance(proofs, list) else (), proof.DIALLED, first_words, answer)
         if shared is None:
             us = self._greeting.server_id
-            self.remark = (
+            self.warning = (
                 f"server {hello.sender} has a different secret from server {us}; give both the same ({_SETTINGS})"
             )
         is_proved = shared is not None
-        refusal = self._refusal_of(hello, is_proved=is_proved) if is_proved or secret.is_optional else self.remark
+        refusal = self._refusal_of(hello, is_proved=is_proved) if is_proved or secret.is_optional else self.warning
         fields = {"refusal": refusal, **self._fields_for(hello, refusal)}
         if shared is not None:
             [fields["proof"]] = shared.prove(proof.WAS_DIALLED, first_words, answer, refusal.encode("utf-8", "replace"))

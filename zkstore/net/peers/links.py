@@ -53,7 +53,7 @@ _SWEEP_S: Final = 0.1
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
 _GOSSIP_TIMEOUT_DIVISOR: Final = 3  # divides the timeout for gossip: an election must not wait as long as a link may
 _EVENTS_PER_TURN: Final = 256
-_HANDSHAKE: Final = ConnectionStage.GREETING  # Looking up an enum member is slow.
+_HANDSHAKE: Final = ConnectionStage.HANDSHAKE  # Looking up an enum member is slow.
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,19 +77,19 @@ class PeerLinksSettings:
 class PeerEvents(Protocol):
     """The peer port's callbacks. They are called from `PeerLinks.turn`, and may call any method of `PeerLinks`."""
 
-    def heard(self, vote: Vote) -> None:
+    def on_vote(self, vote: Vote) -> None:
         """Handle a vote. Its sender has been verified."""
 
-    def dialled(self, link: int, server_id: int) -> None:
+    def on_dialled(self, link: int, server_id: int) -> None:
         """Handle the opening of a link that this server dialled."""
 
-    def accepted(self, link: int, server_id: int) -> None:
+    def on_accepted(self, link: int, server_id: int) -> None:
         """Handle a link that another server opened. Its number is new and positive."""
 
-    def received(self, link: int, message: LinkMessage) -> None:
+    def on_message(self, link: int, message: LinkMessage) -> None:
         """Handle the next message on a link."""
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         """Handle a link that broke or could not be opened. No more events follow for it."""
 
 
@@ -134,7 +134,7 @@ class PeerLinks:
             arrive=lambda server_id, dialled: self._calls.arrivals.put(server_id, None, dialled),
             queued=self._unflushed.add,
         )
-        self.greeting = Greeting(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
+        self.admission = Greeting(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
 
     @property
     def listeners(self) -> list[Listener]:
@@ -157,10 +157,10 @@ class PeerLinks:
 
     def gossip(self, to: int, vote: Vote) -> None:
         """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
-        self._gossip.tell(to, vote)
+        self._gossip.send_vote(to, vote)
 
     def dial(self, link: int, server_id: int) -> None:
-        """Open a link. A `dialled` or `broke` event follows. The caller chooses the number, which must be negative."""
+        """Open a link. A `on_dialled` or `on_link_broken` event follows. The caller chooses the number, which must be negative."""
         assert link < 0 and link not in self._links, "links that are dialled have new, negative numbers"
         assert self._nursery is not None, "the peer port is not running"
         self._links[link] = None
@@ -198,7 +198,7 @@ class PeerLinks:
     @property
     def elders(self) -> Set[int]:
         """The reachable members that already belong to an ensemble, whether or not they admitted this server."""
-        return {one for one in self.greeting.elders if self.reaches(one) or one not in self._calls.reach.missing}
+        return {one for one in self.admission.elders if self.reaches(one) or one not in self._calls.reach.missing}
 
     def flush(self) -> None:
         """Send all queued messages. Call this once per batch of work; `turn` also calls it."""
@@ -307,13 +307,13 @@ class PeerLinks:
             assert link is not None, "gossip dials again by itself"
             if link in self._links:
                 del self._links[link]
-                self._events.broke(link)
+                self._events.on_link_broken(link)
             return
         # The dial is no longer wanted.
         if not (self._gossip.is_member(server_id) if link is None else link in self._links):
             dialled.socket.close()
             return
-        connection = self._calls.outgoing(dialled, server_id, link, self.greeting)
+        connection = self._calls.outgoing(dialled, server_id, link, self.admission)
         if link is not None:
             self._links[link] = connection
         self._register(connection)
@@ -326,9 +326,9 @@ class PeerLinks:
     # --- accepting --------------------------------------------------------------------------------
 
     def _accept(self, accepted: socket.socket, where: Address, encryption: Encryption) -> None:
-        connection = self._calls.incoming(accepted, where, encryption, self.greeting)
+        connection = self._calls.incoming(accepted, where, encryption, self.admission)
         self._register(connection)
-        evicted = self._pending.admit(connection)
+        evicted = self._pending.add(connection)
         if evicted is not None:
             self._drop(evicted, f"{limits.PEER_STRANGERS_MAX} connections are waiting for their handshake")
 
@@ -350,7 +350,7 @@ class PeerLinks:
                 if connection.is_over:
                     return
         except PeerGoneError as gone:
-            self._drop(connection, None if self._log.takes_as_usual(connection, str(gone)) else str(gone))
+            self._drop(connection, None if self._log.log_if_routine(connection, str(gone)) else str(gone))
         except ProtocolError as error:
             connection.flush()  # Send any pending TLS alert.
             connection.discard()  # Closing with unread input would reset the connection.
@@ -359,11 +359,11 @@ class PeerLinks:
     def _handle_message(self, connection: PeerConnection, body: bytes) -> None:
         """Handle one message. Raises ProtocolError."""
         if connection.stage is _HANDSHAKE:
-            if isinstance(connection.introduction, Answering):
-                self._continue_handshake(connection, connection.introduction, body)
-            elif connection.introduction is not None:
+            if isinstance(connection.handshake, Answering):
+                self._continue_handshake(connection, connection.handshake, body)
+            elif connection.handshake is not None:
                 self._calls.reach.reached(connection.server_id)
-                reply = connection.introduction.take(body)
+                reply = connection.handshake.take(body)
                 if reply is None:
                     self._opened(connection)
                 else:
@@ -373,10 +373,10 @@ class PeerLinks:
         check_sender(message, connection.purpose, connection.server_id)
         if isinstance(message, Vote):
             connection.count_vote(trio.current_time())
-            self._events.heard(message)
+            self._events.on_vote(message)
         elif connection.link is not None:
             connection.deadline_s = None
-            self._events.received(connection.link, message)
+            self._events.on_message(connection.link, message)
 
     def _continue_handshake(self, connection: PeerConnection, introduction: Answering, body: bytes) -> None:
         failpoints.hit("peer.hello")
@@ -386,12 +386,12 @@ class PeerLinks:
             return
         connection.outbox.put(reply)
         if refusal:
-            self._log.complain_of(connection, refusal)
+            self._log.log_failure(connection, refusal)
             self._end(connection)
         if hello is None:
             return
         connection.server_id, connection.purpose = hello.sender, hello.purpose
-        self._gossip.welcome(hello.sender, hello.addresses, connection.host)
+        self._gossip.add_guest(hello.sender, hello.addresses, connection.host)
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
                 if other is not None and link > 0 and other.server_id == hello.sender:
@@ -403,11 +403,11 @@ class PeerLinks:
 
     def _opened(self, connection: PeerConnection) -> None:
         failpoints.hit("peer.opened")
-        if connection.introduction is not None and connection.introduction.remark:
-            self._log.complain(connection.introduction.remark)
-        connection.stage, connection.introduction = ConnectionStage.OPEN, None
+        if connection.handshake is not None and connection.handshake.warning:
+            self._log.log(connection.handshake.warning)
+        connection.stage, connection.handshake = ConnectionStage.OPEN, None
         connection.deadline_s = None
-        self._pending.forget(connection)
+        self._pending.remove(connection)
         link = connection.link
         if link is None:
             connection.reader.message_bytes_max = limits.PEER_VOTE_BYTES_MAX
@@ -419,10 +419,10 @@ class PeerLinks:
             return
         connection.reader.message_bytes_max = limits.PEER_MESSAGE_BYTES_MAX
         if connection.is_dialled:
-            self._events.dialled(link, connection.server_id)
+            self._events.on_dialled(link, connection.server_id)
         else:
             connection.deadline_s = self._deadline_s()
-            self._events.accepted(link, connection.server_id)
+            self._events.on_accepted(link, connection.server_id)
 
     # --- sending and ending -----------------------------------------------------------------------
 
@@ -431,7 +431,7 @@ class PeerLinks:
             return
         self._reactor.flush(connection)
         if connection.purpose == GOSSIP and connection.stage is ConnectionStage.OPEN:
-            self._gossip.go_on(connection.server_id)
+            self._gossip.send_pending(connection.server_id)
 
     def _end(self, connection: PeerConnection) -> None:
         """Close a connection gracefully, allowing a short time for its queued messages to be sent."""
@@ -442,14 +442,14 @@ class PeerLinks:
         """Close a connection immediately, and report it. A `reason` of None is not logged."""
         if not self._reactor.remove(connection):
             return
-        self._pending.forget(connection)
+        self._pending.remove(connection)
         if reason is not None and connection.stage is not ConnectionStage.ENDING:
-            self._log.complain_of(connection, reason)
+            self._log.log_failure(connection, reason)
         link, connection.link = connection.link, None
         if connection.purpose == GOSSIP:
             self._gossip.ended(connection)
         elif link is not None and self._links.pop(link, None) is not None:
-            self._events.broke(link)
+            self._events.on_link_broken(link)
 
 
 class Reactor:
@@ -518,7 +518,7 @@ class Strangers:
     def __init__(self) -> None:
         self._waiting: dict[PeerConnection, None] = {}
 
-    def admit(self, connection: PeerConnection) -> PeerConnection | None:
+    def add(self, connection: PeerConnection) -> PeerConnection | None:
         """Add a connection. If there are too many, return one to evict: the oldest from the host that has the most."""
         self._waiting[connection] = None
         if len(self._waiting) <= limits.PEER_STRANGERS_MAX:
@@ -526,6 +526,6 @@ class Strangers:
         [(host, _)] = Counter(each.host for each in self._waiting).most_common(1)
         return next(each for each in self._waiting if each.host == host)
 
-    def forget(self, connection: PeerConnection) -> None:
+    def remove(self, connection: PeerConnection) -> None:
         """Remove a connection that has finished its handshake or ended."""
         self._waiting.pop(connection, None)

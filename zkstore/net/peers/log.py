@@ -31,7 +31,7 @@ class PeerLog:
         self._seen: dict[str, tuple[float, int]] = {}
         self._replaced_s: dict[int, list[float]] = {}
 
-    def complain(self, sentence: str, *, about: str | None = None, level: int = logging.WARNING) -> None:
+    def log(self, sentence: str, *, about: str | None = None, level: int = logging.WARNING) -> None:
         """Log a line unless it is a recent repeat. `about` identifies repeats, and defaults to the whole line."""
         key = sentence if about is None else about
         now_s = self._clock()
@@ -57,17 +57,17 @@ class PeerLog:
         recent = [at_s for at_s in self._replaced_s.get(server_id, ()) if now_s - at_s < _REPLACEMENT_WINDOW_S]
         self._replaced_s[server_id] = [*recent, now_s][-_REPLACEMENTS:]
         if len(recent) + 1 >= _REPLACEMENTS:
-            self.complain(
+            self.log(
                 f"two servers seem to have the id {server_id}, and connect alternately from {before.host} and "
                 f"{now.host}: give each its own (myid)",
                 about=f"two servers {server_id}",
             )
 
-    def takes_as_usual(self, connection: PeerConnection, gone: str) -> bool:
+    def log_if_routine(self, connection: PeerConnection, gone: str) -> bool:
         """If the connection ended for a routine reason, log that at a low level and return True."""
         if connection.reason is not None or connection.link is not None:
             return False
-        if connection.stage is not ConnectionStage.GREETING:
+        if connection.stage is not ConnectionStage.HANDSHAKE:
             # Gossip is redialled. If the server is really gone, the end of its link or its last messages are logged.
             self._logger.debug("%s ended: %s", name_of(connection), gone)
             return True
@@ -83,14 +83,14 @@ class PeerLog:
         The line is throttled, because a refused learner keeps reconnecting.
         """
         about = f"hung up on {connection.server_id}: {reason}"
-        self.complain(f"{name_of(connection)} closed: {reason}", about=about, level=logging.INFO)
+        self.log(f"{name_of(connection)} closed: {reason}", about=about, level=logging.INFO)
 
-    def complain_of(self, connection: PeerConnection, reason: str) -> None:
+    def log_failure(self, connection: PeerConnection, reason: str) -> None:
         """Log why a connection was closed. Unknown peers with the same host and reason count as repeats."""
         if connection.server_id < 0:
-            self.complain(f"{name_of(connection)} is refused: {reason}", about=f"{connection.host}: {reason}")
+            self.log(f"{name_of(connection)} is refused: {reason}", about=f"{connection.host}: {reason}")
         else:
-            self.complain(f"{name_of(connection)} broke: {reason}", about=f"{connection.server_id}: {reason}")
+            self.log(f"{name_of(connection)} broke: {reason}", about=f"{connection.server_id}: {reason}")
 
 
 def name_of(connection: PeerConnection) -> str:
@@ -125,7 +125,7 @@ class ReachLog:
         now_s = self._clock()
         if now_s - self._missed_since_s.setdefault(server_id, now_s) >= _GRACE_S:
             self._logged.add(server_id)
-            self._log.complain(f"server {server_id} at {where} cannot be reached: {error}")
+            self._log.log(f"server {server_id} at {where} cannot be reached: {error}")
 
     def reached(self, server_id: int) -> None:
         """Record a successful dial, and log it if the failure was logged."""

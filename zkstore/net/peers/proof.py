@@ -47,7 +47,7 @@ class EnsembleSecret:
         """Return one proof for each secret. `transcript` holds the bodies of the handshake frames, in order."""
         return [_proof(text, side, transcript) for text in self.texts]
 
-    def fitting(self, proofs: Iterable[Any], side: bytes, *transcript: bytes) -> EnsembleSecret | None:
+    def matching(self, proofs: Iterable[Any], side: bytes, *transcript: bytes) -> EnsembleSecret | None:
         """Return the secret that one of `proofs` was made with, or None if none of ours matches."""
         given = [proof for proof in list(proofs)[:_PROOFS_MAX] if isinstance(proof, bytes)]
         for text in self.texts:

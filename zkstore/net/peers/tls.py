@@ -57,7 +57,7 @@ class CertificateNames(NamedTuple):
             tuple(address for address in addresses if address is not None),
         )
 
-    def fit(self, host: str) -> bool:
+    def matches(self, host: str) -> bool:
         """Return whether the certificate covers this host name or address."""
         address = address_of(host)
         if address is not None:
@@ -113,11 +113,11 @@ class PeerTls(TlsChannel):
 
     def start(self) -> None:
         """Begin the handshake on the dialling side; `outgoing` then has the bytes to send."""
-        self.unseal(b"")
+        self.decrypt(b"")
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         self.names = CertificateNames.of(self._tls.getpeercert() or {})
-        if self._wanted and not any(map(self.names.fit, self._wanted)):
+        if self._wanted and not any(map(self.names.matches, self._wanted)):
             self.is_established = False  # Queued messages must not be sent to an unverified server.
             raise ProtocolError(
                 f"TLS: the other server's certificate is for {self.names}, not for {' or '.join(self._wanted)}: give "

@@ -46,29 +46,29 @@ def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opc
     zxid = replica.tree.zxid
     read = READS.get(opcode)
     if read is None and opcode == _CLOSE_SESSION:  # Only a local session is closed without a txn.
-        conversation.answer(xid, zxid, 0, b"")
+        conversation.reply(xid, zxid, 0, b"")
         conversation.end(None)
         return
     if opcode == TOO_LATE:
-        conversation.answer(xid, zxid, ThrottledOpError.code, b"")
+        conversation.reply(xid, zxid, ThrottledOpError.code, b"")
         return
     if read is None:
-        conversation.answer(xid, -1, UnimplementedError.code, b"")
+        conversation.reply(xid, -1, UnimplementedError.code, b"")
         return
     try:
         answer = read(replica, conversation, body)
     except AnswerTooLargeError as error:
         replica.notice(f"{conversation.peer[0]}:{conversation.peer[1]}, {Opcode(opcode).name}: {error}")
-        conversation.answer(xid, zxid, error.code, b"")
+        conversation.reply(xid, zxid, error.code, b"")
     except RequestError as error:
-        conversation.answer(xid, zxid, error.code, b"")
+        conversation.reply(xid, zxid, error.code, b"")
     except TruncatedRecordError:
-        conversation.answer(xid, zxid, MarshallingError.code, b"")
+        conversation.reply(xid, zxid, MarshallingError.code, b"")
     else:
         if isinstance(answer, bytes):
-            conversation.answer(xid, zxid, 0, answer)
+            conversation.reply(xid, zxid, 0, answer)
         else:
-            conversation.answer_in_parts(xid, zxid, 0, answer)
+            conversation.reply_in_parts(xid, zxid, 0, answer)
 
 
 def answer_proposal(
@@ -81,7 +81,7 @@ def answer_proposal(
     assert first is proposal, f"{conversation!r} expected a reply to {first}, not to {proposal}"
     now_ms = replica.now_ms
     _record_write_stats(replica, conversation, zxid, now_ms, now_ms - proposal.started_ms)
-    conversation.put(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
+    conversation.send_frame(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
     # Call this only if needed: it settles the tree, which would defeat `model.late_counts`.
     if conversation.waiting and type(conversation.waiting[0]) is not Proposal:
         answer_deferred(replica, conversation)
@@ -102,9 +102,9 @@ def _record_write_stats(
 
 def answer_sync(replica: ReplicaState, conversation: Conversation, sync: PendingSync) -> None:
     """Reply to a sync that has nothing left to wait for."""
-    if conversation.state is _ENDED or sync.is_answered:
+    if conversation.state is _ENDED or sync.is_complete:
         return
-    sync.is_answered = True
+    sync.is_complete = True
     first = conversation.waiting.popleft()
     assert first is sync, f"{conversation!r} expected a reply to {first}, not to {sync}"
     conversation.deferred_bytes -= len(sync.body)
@@ -160,7 +160,7 @@ def written_bytes(replica: ReplicaState) -> int:
 def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting, tree = conversation.waiting, replica.tree
-    tree.settle()
+    tree.flush_counts()
     while waiting and type(deferred := waiting[0]) is Deferred:
         waiting.popleft()
         xid, opcode, body, identities, answer_bytes = deferred
@@ -181,6 +181,6 @@ def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
             if now is not identities and opcode in _SETTING_WATCHES:  # A later login has overtaken this request.
                 events.release(replica, conversation)
         if waiting and conversation.out_bytes > conversation.unsent_bytes_max:
-            conversation.demand_reading()
+            conversation.check_unsent_limit()
     if waiting and type(waiting[0]) is Recall:
         waiting[0].begin()

@@ -53,25 +53,25 @@ def connect(replica: ReplicaState, conversation: Conversation, request: ConnectR
         else:
             replica.role.open_session(conversation, timeout_ms)
         return
-    previous = replica.attached.get(request.session_id)
+    previous = replica.by_session.get(request.session_id)
     if previous is not None and _password(replica, request.session_id) in (None, request.password):
         previous.end(None)
-    if request.session_id in replica.local and replica.role.is_serving:
+    if request.session_id in replica.local_sessions and replica.role.is_serving:
         _resume_local(replica, conversation, request, timeout_ms)
     else:
-        replica.role.reclaim_session(conversation, request, timeout_ms)
+        replica.role.resume_session(conversation, request, timeout_ms)
 
 
 def _password(replica: ReplicaState, session_id: int) -> bytes | None:
     """Return the session's password, or None if it is unknown here, as it is until createSession has been applied."""
     session = replica.tree.sessions.get(session_id)
-    return replica.local.password(session_id) if session is None else session.password
+    return replica.local_sessions.password(session_id) if session is None else session.password
 
 
 def new_id(replica: ReplicaState) -> int:
     """Return an unused session id. It contains the server id, so no other server can issue it."""
     session_id = replica.next_session_id
-    while session_id in replica.tree.sessions or session_id in replica.local or session_id == 0:
+    while session_id in replica.tree.sessions or session_id in replica.local_sessions or session_id == 0:
         session_id += 1
     replica.next_session_id = session_id + 1
     return session_id
@@ -87,21 +87,21 @@ def admit(replica: ReplicaState, conversation: Conversation, session_id: int, ti
 
     Requests that arrived in the meantime are processed next.
     """
-    replica.newcomers.pop(conversation, None)
-    previous = replica.attached.get(session_id)
+    replica.pending_connections.pop(conversation, None)
+    previous = replica.by_session.get(session_id)
     if previous is not None:  # Two connections waited for the leader at once, so `connect` could not close the first.
         previous.end(None)
-    replica.attached[session_id] = conversation
+    replica.by_session[session_id] = conversation
     conversation.session_id = session_id
     conversation.timeout_ms = timeout_ms
-    replica.role.identified(conversation)
+    replica.role.on_identified(conversation)
     conversation.state = (
-        ConversationState.SERVING if has_proved_enough(replica, conversation) else ConversationState.PROVING
+        ConversationState.SERVING if has_proved_enough(replica, conversation) else ConversationState.AUTHENTICATING
     )
     conversation.last_opcode, conversation.last_xid = Opcode.CREATE_SESSION, 0
     conversation.last_zxid, conversation.last_response_ms = replica.tree.zxid, replica.now_ms
     _respond(replica, conversation, ConnectResponse(0, timeout_ms, session_id, password, False))
-    replica.joined[conversation] = None
+    replica.just_connected[conversation] = None
 
 
 def refuse(replica: ReplicaState, conversation: Conversation) -> None:
@@ -112,38 +112,38 @@ def refuse(replica: ReplicaState, conversation: Conversation) -> None:
 
 def _respond(replica: ReplicaState, conversation: Conversation, response: ConnectResponse) -> None:
     read_only = replica.role.is_read_only if conversation.wants_read_only_byte else None
-    conversation.put(buffer(response._replace(read_only=read_only).encode()))
+    conversation.send_frame(buffer(response._replace(read_only=read_only).encode()))
 
 
 # --- local sessions ---------------------------------------------------------------------------------
 
 
 def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: int) -> None:
-    if replica.is_memory_tight and len(replica.local) > len(replica.conversations) + _ABANDONED_MAX:
+    if replica.is_memory_tight and len(replica.local_sessions) > len(replica.conversations) + _ABANDONED_MAX:
         conversation.end(NO_MEMORY)
         return
     session_id, password = new_id(replica), replica.make_password()
-    replica.local.add(session_id, timeout_ms, password, replica.now_ms)
+    replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
     conversation.is_local = True
     admit(replica, conversation, session_id, timeout_ms, password)
 
 
 def _resume_local(replica: ReplicaState, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
     """Resume a local session if the password is correct, and refuse the client otherwise."""
-    password = replica.local.password(request.session_id)
+    password = replica.local_sessions.password(request.session_id)
     if password is None or request.password != password:
         refuse(replica, conversation)
         return
-    replica.local.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
+    replica.local_sessions.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
     conversation.is_local = True
     admit(replica, conversation, request.session_id, timeout_ms, password)
 
 
 def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
-    for session_id in replica.local.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
+    for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
         replica.figures.sessions_expired += 1
-        replica.local.forget(session_id)
-        conversation = replica.attached.get(session_id)
+        replica.local_sessions.remove(session_id)
+        conversation = replica.by_session.get(session_id)
         if conversation is not None:
             conversation.end("the session expired")

@@ -28,7 +28,7 @@ def refuse(
     except (RequestError, TruncatedRecordError):
         return False
     if code:
-        conversation.answer(xid, 0, code, b"")
+        conversation.reply(xid, 0, code, b"")
         replica.figures.operations[opcode] += 1
         if replica.audit is not None:
             refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, 0, (), (code, b""), request=data[start:stop])

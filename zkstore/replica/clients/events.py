@@ -49,7 +49,7 @@ def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: E
     """
     acl = OPEN_ACL if event_type == EventType.NODE_DELETED else replica.tree.acl(path)
     if hears(replica, conversation, acl):
-        conversation.tell(event_frame(event_type, path, _NO_ZXID))
+        conversation.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
         (kind,) = _CONSUMED_WATCHES[event_type]
         _withhold_one(conversation, (kind, path), event_type, acl)
@@ -63,7 +63,7 @@ def _withhold_one(
     forget(conversation, key)
     conversation.withheld[key] = event_type, acl
     conversation.withheld_bytes += (size := _memory_bytes(key[1], acl))
-    conversation.took(size)
+    conversation.account_memory(size)
 
 
 def forget(conversation: Conversation, key: tuple[WatchKind, bytes]) -> None:
@@ -87,7 +87,7 @@ def release(replica: ReplicaState, conversation: Conversation) -> None:
             forget(conversation, (kind, path))
             due[event_type, path] = None
     for event_type, path in due:
-        conversation.tell(event_frame(event_type, path, _NO_ZXID))
+        conversation.send_event(event_frame(event_type, path, _NO_ZXID))
 
 
 def withheld_watches(conversation: Conversation, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:

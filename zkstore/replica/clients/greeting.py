@@ -37,7 +37,7 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         if answer is None:
             conversation.inbox = data  # stmk takes an argument, which has not arrived yet.
             return
-        conversation.put(answer)
+        conversation.send_frame(answer)
         conversation.end(None)
         return
     (length,) = INT32.unpack(word)
@@ -71,9 +71,9 @@ def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         _count_packet(replica, conversation)
         conversation.last_opcode = opcode
         if opcode not in (Opcode.AUTH, Opcode.SASL):
-            conversation.answer(xid, 0, AuthRequiredError.code, b"")
+            conversation.reply(xid, 0, AuthRequiredError.code, b"")
             conversation.end(
-                f"the client has not logged in by {' or '.join(sorted(replica.settings.demanded_schemes))}"
+                f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}"
             )
             return
         body = Reader(data, 12, stop)
@@ -82,7 +82,7 @@ def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         else:
             negotiate_sasl(replica, conversation, xid, body)
         data = data[stop:]
-        if conversation.state != ConversationState.PROVING:
+        if conversation.state != ConversationState.AUTHENTICATING:
             return
         if has_proved_enough(replica, conversation):
             conversation.state = ConversationState.SERVING
@@ -110,7 +110,7 @@ def _frame_limit(replica: ReplicaState) -> int:
 def _count_packet(replica: ReplicaState, conversation: Conversation) -> None:
     conversation.received += 1
     replica.figures.received += 1
-    replica.figures.greetings += 1
+    replica.figures.handshake_packets += 1
 
 
 def frame_length_complaint(length: int, frame_bytes_max: int) -> str:

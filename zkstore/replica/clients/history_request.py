@@ -33,20 +33,20 @@ class Recall:
 
     def begin(self) -> None:
         """Hand the request to the server. All earlier requests of the connection have been replied to."""
-        assert self.replica.remember is not None, "this server does not answer requests for history"
-        self.replica.remember(self)
+        assert self.replica.read_history is not None, "this server does not answer requests for history"
+        self.replica.read_history(self)
 
-    def reassure(self) -> None:
+    def keep_alive(self) -> None:
         """Touch the session and send a ping reply, so that neither side times out during a slow request."""
         if self.is_wanted and self.replica.touch(self.conversation.session_id):
-            self.conversation.answer(XID_PING, self.replica.tree.zxid, 0, b"")
+            self.conversation.reply(XID_PING, self.replica.tree.zxid, 0, b"")
 
-    def answer(self, code: int, body: bytes) -> None:
+    def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""
         if self.is_wanted:
             self.conversation.waiting.popleft()
             self.conversation.deferred_bytes -= len(self.body)
-            self.conversation.answer(self.xid, self.replica.tree.zxid, code, body)
+            self.conversation.reply(self.xid, self.replica.tree.zxid, code, body)
 
 
 def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes) -> None:

@@ -63,7 +63,7 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
     packet = AuthPacket.decode(body)
     if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in conversation.identities):
         # The certificate has already been verified, so the packet's contents are ignored.
-        conversation.answer(xid, 0, 0, b"")
+        conversation.reply(xid, 0, 0, b"")
         return
     settings = replica.settings
     if packet.scheme == "ensemble" and "ensemble" in settings.acl_schemes:
@@ -74,10 +74,10 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
         identify(replica, conversation, proved)
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
-        conversation.answer(xid, 0, error.code, b"")
+        conversation.reply(xid, 0, error.code, b"")
         conversation.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
-    conversation.answer(xid, 0, 0, b"")
+    conversation.reply(xid, 0, 0, b"")
     events.release(replica, conversation)  # This follows the reply, which some clients expect as the very next frame.
 
 
@@ -91,7 +91,7 @@ def _check_ensemble_name(replica: ReplicaState, conversation: Conversation, xid:
         # Close without a reply, which would stop the client from trying other servers.
         conversation.end(f"the client expects an ensemble named {quoted(name)}")
         return
-    conversation.answer(xid, 0, 0, b"")
+    conversation.reply(xid, 0, 0, b"")
 
 
 def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
@@ -104,7 +104,7 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
         if conversation.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
         conversation.sasl = Exchange({}, replica.make_nonce())
-        conversation.answer(xid, 0, 0, SaslPacket(None).encode())
+        conversation.reply(xid, 0, 0, SaslPacket(None).encode())
         return
     try:
         if conversation.sasl is None:
@@ -116,15 +116,15 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.sasl = None
-        is_required = "sasl" in replica.settings.demanded_schemes
+        is_required = "sasl" in replica.settings.required_schemes
         if settings.admits_failed and not is_required:
-            conversation.answer(xid, 0, 0, SaslPacket(None).encode())
+            conversation.reply(xid, 0, 0, SaslPacket(None).encode())
             return
         code = AuthRequiredError.code if is_required else error.code
-        conversation.answer(xid, 0, code, SaslPacket(None).encode())
+        conversation.reply(xid, 0, code, SaslPacket(None).encode())
         conversation.end(f"authentication by sasl {_outcome(error)}")
         return
-    conversation.answer(xid, 0, 0, SaslPacket(answer).encode())
+    conversation.reply(xid, 0, 0, SaslPacket(answer).encode())
     if login.user is not None:
         events.release(replica, conversation)
 
@@ -141,9 +141,9 @@ def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable
     """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
     conversation.identities = tuple(_check_limits(list(dict.fromkeys([*conversation.identities, *proved]))))
     conversation.identities_bytes = identities_bytes(conversation.identities)
-    replica.role.identified(conversation)
-    replica.mirrors.identified(conversation)
-    replica.memory.count(conversation)
+    replica.role.on_identified(conversation)
+    replica.mirrors.on_identified(conversation)
+    replica.memory.update(conversation)
 
 
 def _outcome(error: AuthFailedError) -> str:
@@ -152,4 +152,4 @@ def _outcome(error: AuthFailedError) -> str:
 
 def has_proved_enough(replica: ReplicaState, conversation: Conversation) -> bool:
     """Return whether the client satisfies the server's authentication requirement, if there is one."""
-    return conversation.is_vouched_for or replica.settings.lets_in(conversation.identities)
+    return conversation.is_preauthenticated or replica.settings.is_authenticated(conversation.identities)

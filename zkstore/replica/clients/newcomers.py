@@ -20,60 +20,60 @@ from zkstore.wire.records import ConnectRequest
 
 def are_held(replica: ReplicaState) -> bool:
     """Return whether connecting clients should wait, because a new leader is expected soon."""
-    is_between = replica.held is not None or not replica.role.is_serving
-    return is_between and replica.now_ms < replica.newcomers_until_ms
+    is_between = replica.held_for_switch is not None or not replica.role.is_serving
+    return is_between and replica.now_ms < replica.hold_until_ms
 
 
 def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
     """Set how long clients may wait after the current role ends. A leader is likely unless this server is at fault."""
     if not is_likely:
-        replica.newcomers_until_ms = replica.now_ms
+        replica.hold_until_ms = replica.now_ms
     elif replica.role.is_serving:
-        replica.newcomers_until_ms = replica.now_ms + replica.settings.tick_ms
+        replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
 
 
 def part(replica: ReplicaState, is_parting: bool) -> None:
     """Start or extend holding clients for a switch to another ensemble, or stop if it was called off."""
     if is_parting:
-        replica.held = replica.held or {}
-        replica.newcomers_until_ms = replica.now_ms + replica.settings.tick_ms
+        replica.held_for_switch = replica.held_for_switch or {}
+        replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
     else:
         _release_held(replica)
 
 
 def _release_held(replica: ReplicaState) -> None:
     """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
-    held, replica.held = replica.held or {}, None
+    held, replica.held_for_switch = replica.held_for_switch or {}, None
     for conversation, request in held.items():
-        if conversation in replica.newcomers:
+        if conversation in replica.pending_connections:
             connect(replica, conversation, request)
 
 
 def connect(replica: ReplicaState, conversation: Conversation, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
     if are_held(replica):
-        conversation.state = ConversationState.JOINING
-        if replica.held is not None:
-            replica.held[conversation] = request
+        conversation.state = ConversationState.CONNECTING
+        if replica.held_for_switch is not None:
+            replica.held_for_switch[conversation] = request
     else:
         connecting.connect(replica, conversation, request)
-    if conversation.state == ConversationState.JOINING:
-        replica.newcomers[conversation] = request
+    if conversation.state == ConversationState.CONNECTING:
+        replica.pending_connections[conversation] = request
 
 
 def go_on(replica: ReplicaState) -> None:
     """Retry the ConnectRequests of all pending clients, now that there is a leader."""
-    replica.held = None
-    requests, replica.newcomers = replica.newcomers, {}
+    replica.held_for_switch = None
+    requests, replica.pending_connections = replica.pending_connections, {}
     for conversation, request in requests.items():
         connect(replica, conversation, request)
 
 
 def give_up(replica: ReplicaState) -> None:
     """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
-    if replica.held and replica.role.is_serving and not are_held(replica):
+    if replica.held_for_switch and replica.role.is_serving and not are_held(replica):
         _release_held(replica)
-        replica.held = {}
-    if replica.newcomers and not replica.role.is_serving and not are_held(replica):
-        for conversation in list(replica.newcomers):
+        replica.held_for_switch = {}
+    if replica.pending_connections and not replica.role.is_serving and not are_held(replica):
+        for conversation in list(replica.pending_connections):
             replica.role.open_session(conversation, 0)

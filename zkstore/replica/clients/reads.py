@@ -297,7 +297,7 @@ def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, 
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         _reserve_watch(conversation, parent)
-    answer = replica.listings.of(parent, partial(_reserve_reply, replica, conversation, parent))
+    answer = replica.children_cache.get(parent, partial(_reserve_reply, replica, conversation, parent))
     _check_reply_size(replica, parent, len(answer))
     if watch:
         replica.watches.watch_children(parent, conversation)
@@ -305,7 +305,7 @@ def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, 
 
 
 def _reserve_watch(conversation: Conversation, path: bytes) -> None:
-    if not conversation.may_take(WATCH_BYTES + len(path)):
+    if not conversation.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
 
 
@@ -315,7 +315,7 @@ def _reserve_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
     size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
-    if not conversation.may_take(size):
+    if not conversation.try_reserve(size):
         conversation.end("the server has no memory to restore the client's watches")
         raise SystemFailureError
 
@@ -327,7 +327,7 @@ def _reserve_reply(replica: ReplicaState, conversation: Conversation, path: byte
 
 
 def _reserve_memory(conversation: Conversation, size: int, *, is_lasting: bool) -> None:
-    if not conversation.may_take(size, is_lasting=is_lasting):
+    if not conversation.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 
 

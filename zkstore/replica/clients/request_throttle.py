@@ -43,15 +43,15 @@ class Turns(Generic[T]):
 
     def is_open(self, under_way: int) -> bool:
         """Return whether a new request may proceed without waiting."""
-        return not self._waiting and under_way < self.limits.under_way_max
+        return not self._waiting and under_way < self.limits.in_flight_max
 
-    def wait(self, who: T, now_ms: int) -> None:
+    def enqueue(self, who: T, now_ms: int) -> None:
         """Append a request to the queue."""
         self._waiting.append((who, now_ms))
 
-    def next(self, under_way: int, now_ms: int) -> tuple[T, int] | None:
+    def pop_next(self, under_way: int, now_ms: int) -> tuple[T, int] | None:
         """Pop the oldest entry and return it with its wait in ms, or return None if none may proceed yet."""
-        if not self._waiting or under_way >= self.limits.under_way_max:
+        if not self._waiting or under_way >= self.limits.in_flight_max:
             return None
         who, arrived_ms = self._waiting.popleft()
         return who, now_ms - arrived_ms
@@ -61,18 +61,18 @@ class RequestThrottle:
     """One replica's throttle. The requests' bytes are kept in `ClientConnection.throttled`."""
 
     def __init__(self, replica: ReplicaState, request_limits: RequestLimits) -> None:
-        self.turns: Turns[Conversation] = Turns(request_limits)
+        self.queue: Turns[Conversation] = Turns(request_limits)
         self._replica = replica
 
     @property
     def is_open(self) -> bool:
         """Whether a new request may be executed immediately."""
-        return self.turns.is_open(self._replica.role.outstanding_count)
+        return self.queue.is_open(self._replica.role.outstanding_count)
 
-    def wait(self, conversation: Conversation) -> None:
+    def enqueue(self, conversation: Conversation) -> None:
         """Queue one request of this connection."""
-        self._replica.figures.requests_held += 1
-        self.turns.wait(conversation, self._replica.now_ms)
+        self._replica.figures.requests_queued += 1
+        self.queue.enqueue(conversation, self._replica.now_ms)
 
     def serve(self, replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
         """Wrap `requests.serve`, and queue the requests that may not be executed yet."""
@@ -82,12 +82,12 @@ class RequestThrottle:
             stop = at + 4 + length
             if stop > len(data) or not 8 <= length <= replica.frame_bytes_max:
                 break
-            if opcode == Opcode.PING or self.is_open or (opcode in LOGINS and not conversation.held):
+            if opcode == Opcode.PING or self.is_open or (opcode in LOGINS and not conversation.throttled):
                 requests.serve(replica, conversation, data[at:stop])
             elif replica.role.touch(conversation.session_id):
-                conversation.held.append(data[at:stop])
-                conversation.held_bytes += stop - at
-                self.wait(conversation)
+                conversation.throttled.append(data[at:stop])
+                conversation.throttled_bytes += stop - at
+                self.enqueue(conversation)
             at = stop
             if conversation.state != ConversationState.SERVING:
                 return
@@ -101,25 +101,25 @@ class RequestThrottle:
     def advance(self) -> None:
         """Admit queued requests, as far as the limit now allows."""
         replica = self._replica
-        while turn := self.turns.next(replica.role.outstanding_count, replica.now_ms):
+        while turn := self.queue.pop_next(replica.role.outstanding_count, replica.now_ms):
             conversation, waited_ms = turn
-            if conversation.held:  # This is empty if the connection has ended in the meantime.
+            if conversation.throttled:  # This is empty if the connection has ended in the meantime.
                 self._admit(conversation, waited_ms)
                 replica.ready[conversation] = None  # The network layer then checks whether to resume reading.
 
     def _admit(self, conversation: Conversation, waited_ms: int) -> None:
         """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
-        replica, request_limits = self._replica, self.turns.limits
-        replica.figures.held_ms.add(waited_ms)
-        frame = conversation.held.pop(0)
-        conversation.held_bytes -= len(frame)
+        replica, request_limits = self._replica, self.queue.limits
+        replica.figures.throttle_wait_ms.add(waited_ms)
+        frame = conversation.throttled.pop(0)
+        conversation.throttled_bytes -= len(frame)
         if conversation.state != ConversationState.SERVING:
             return
         if history_request.is_under_way(conversation):
             # Put the queued requests back, to be read again in order after the history request.
-            conversation.inbox = b"".join((frame, *conversation.held, conversation.inbox))
-            conversation.held.clear()
-            conversation.held_bytes = 0
+            conversation.inbox = b"".join((frame, *conversation.throttled, conversation.inbox))
+            conversation.throttled.clear()
+            conversation.throttled_bytes = 0
             return
         _, xid, opcode = _HEAD.unpack_from(frame)
         if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > conversation.timeout_ms:

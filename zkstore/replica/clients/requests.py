@@ -48,9 +48,9 @@ BACKPRESSURE_INTERVAL: Final = 16
 LARGE_BYTES: Final = 1 << 13
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
-_HANDSHAKE: Final = ConversationState.GREETING
-_CONNECTING: Final = ConversationState.JOINING
-_AUTHENTICATING: Final = ConversationState.PROVING
+_HANDSHAKE: Final = ConversationState.HANDSHAKE
+_CONNECTING: Final = ConversationState.CONNECTING
+_AUTHENTICATING: Final = ConversationState.AUTHENTICATING
 _SERVING: Final = ConversationState.SERVING
 _ENDED: Final = ConversationState.ENDED
 _GET_DATA: Final = int(Opcode.GET_DATA)
@@ -70,7 +70,7 @@ Serve = Callable[[ReplicaState, Conversation, bytes], None]
 def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
     """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
     waiting = conversation.waiting
-    conversation.took()  # The hot loops queue requests and replies without accounting for them, so catch up here.
+    conversation.account_memory()  # The hot loops queue requests and replies without accounting for them, so catch up here.
     return (
         conversation.out_bytes > SOFT_UNSENT_BYTES
         or conversation in replica.stalled
@@ -80,8 +80,8 @@ def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
         or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
         or bool(waiting and (type(waiting[-1]) is Recall or replica.role.is_overloaded))
         or (conversation.state is _CONNECTING and len(conversation.inbox) > limits.RECEIVE_BYTES)
-        or conversation.held_bytes > _THROTTLED_BYTES_MAX
-        or len(conversation.held) >= limits.WAITING_REQUESTS_MAX
+        or conversation.throttled_bytes > _THROTTLED_BYTES_MAX
+        or len(conversation.throttled) >= limits.WAITING_REQUESTS_MAX
     )
 
 
@@ -90,7 +90,7 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
     if conversation.inbox:
         if conversation.long_request is not None:
             replica.role.touch(conversation.session_id)
-            pieces = conversation.long_request.take(data)
+            pieces = conversation.long_request.feed(data)
             if not pieces:
                 return
             conversation.drop_long_request()
@@ -108,9 +108,9 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
             elif before is _CONNECTING:
                 conversation.inbox = data
             if conversation.state is before:
-                conversation.took()
+                conversation.account_memory()
                 return
-            replica.joined.pop(conversation, None)
+            replica.just_connected.pop(conversation, None)
             data, conversation.inbox = conversation.inbox, b""
         serve(replica, conversation, data)
     except ProtocolError as error:
@@ -127,7 +127,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
     waiting = conversation.waiting
     if waiting and type(waiting[-1]) is Recall:
         conversation.inbox, conversation.paused = data, True
-        conversation.took()
+        conversation.account_memory()
         return
     if len(data) > LOGIN_AT and data[LOGIN_AT] in LOGINS and greeting.are_logins(data):
         if not role.has_session(conversation.session_id):
@@ -136,7 +136,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         return  # The session is closing, so further requests are dropped without a reply.
     tree, out, frame_max = replica.tree, conversation.out, replica.frame_bytes_max
     records, special, zxid = tree.records, tree.special, tree.zxid
-    refuses_early = replica.settings.refuses_early
+    refuses_early = replica.settings.eager_acl_check
     offset, end = 0, len(data)
     last_head = end - 16
     xid = opcode = -1
@@ -157,7 +157,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         stop = offset + 4 + length
         if stop > end:
             if length > limits.FRAME_BYTES_MAX:
-                conversation.long_request = replica.arrivals.begin(length, stop - end)
+                conversation.long_request = replica.long_requests.begin(length, stop - end)
             break
         if path_length < 0:
             xid_, opcode_ = _HEADER.unpack_from(data, offset + 4)
@@ -169,7 +169,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             if (
                 record is not None
                 and path not in special
-                and (not data[stop - 1] or conversation.may_take(WATCH_BYTES + path_length))
+                and (not data[stop - 1] or conversation.try_reserve(WATCH_BYTES + path_length))
             ):
                 size = len(record)
                 out.append(_pack_reply(size + 16, xid, zxid, 0))
@@ -236,7 +236,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
             break
     conversation.inbox = data[offset:] if conversation.state is _SERVING else b""
     if offset < end:
-        conversation.took()
+        conversation.account_memory()
     if count:
         conversation.received += count
         replica.figures.received += count
@@ -273,10 +273,10 @@ def _execute(
     operations = replica.figures.operations
     operations[opcode if opcode in operations else _UNKNOWN] += 1
     if opcode == _PING:
-        conversation.answer(XID_PING, replica.tree.zxid, 0, b"")
+        conversation.reply(XID_PING, replica.tree.zxid, 0, b"")
     elif opcode in WRITES:
         if opcode == _CLOSE_SESSION:
-            conversation.state = ConversationState.LEAVING
+            conversation.state = ConversationState.CLOSING
             if conversation.is_local:
                 _close_local(replica, conversation, xid)
                 return
@@ -288,11 +288,13 @@ def _execute(
     elif opcode == _SYNC and (sync := replica.role.sync(conversation, xid, data[start:stop])) is not None:
         conversation.waiting.append(sync)
         conversation.deferred_bytes += len(sync.body)
-    elif opcode == HISTORY and replica.remember is not None:
+    elif opcode == HISTORY and replica.read_history is not None:
         history_request.ask(replica, conversation, xid, data[start:stop])
     else:
         # Execute a mirror request now, between segments: a queued request is served in the middle of one.
-        if opcode == MIRROR and not replica.mirrors.ask(conversation, MirrorRequest.decode(Reader(data, start, stop))):
+        if opcode == MIRROR and not replica.mirrors.handle_request(
+            conversation, MirrorRequest.decode(Reader(data, start, stop))
+        ):
             opcode = TOO_LATE  # Clients retry after this reply.
         if conversation.waiting:
             defer(replica, conversation, xid, opcode, data[start:stop])
@@ -302,7 +304,7 @@ def _execute(
 
 def _close_local(replica: ReplicaState, conversation: Conversation, xid: int) -> None:
     """Close a local session immediately. The reply follows those to earlier requests."""
-    replica.local.forget(conversation.session_id)
+    replica.local_sessions.remove(conversation.session_id)
     if conversation.waiting:
         conversation.waiting.append(Deferred(xid, _CLOSE_SESSION, b"", conversation.identities))
     else:

@@ -47,9 +47,9 @@ class Downgrade:
         if order is None:
             self._written = None
             return
-        hindrances = self._reconfiguration.hindrances()
+        hindrances = self._reconfiguration.downgrade_blockers()
         if not hindrances and self._reconfiguration.members is None:
-            self._reconfiguration.return_alone()
+            self._reconfiguration.downgrade_standalone()
         is_done = self._reconfiguration.pending is None and self._reconfiguration.version <= SPOKEN_BEFORE.most
         if (hindrances or is_done) and hindrances not in (order.hindrances, self._written):
             self._written = hindrances

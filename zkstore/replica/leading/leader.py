@@ -142,17 +142,17 @@ class _PendingRevalidation:
     here, or a newer leader may exist. So the request waits like a sync, and is then checked again.
     """
 
-    __slots__ = ("_lookup", "_on_done", "is_answered", "is_confirmed", "zxid")
+    __slots__ = ("_lookup", "_on_done", "is_complete", "is_confirmed", "zxid")
 
     def __init__(self, look: Callable[[], int], tell: Callable[[int], None]) -> None:
         self.zxid = 0
-        self.is_confirmed = self.is_answered = False
+        self.is_confirmed = self.is_complete = False
         self._lookup = look
         self._on_done = tell
 
-    def answer(self) -> None:
+    def complete(self) -> None:
         """Look up the session again, now that the tree is up to date, and report the result."""
-        self.is_answered = True
+        self.is_complete = True
         self._on_done(self._lookup())
 
 
@@ -184,8 +184,8 @@ class Leading:
         "_sealed_zxid",
         "_unconfirmed",
         "_zxid_max",
-        "brings",
         "claims",
+        "new_members",
         "opening",
         "origins",
         "owners",
@@ -224,7 +224,7 @@ class Leading:
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
         self.claims = _NO_CLAIMS
-        self.brings: Membership | None = None
+        self.new_members: Membership | None = None
         self.origins = Origins()
         self._ensemble = ensemble
         self._sealed_zxid = self._base_zxid
@@ -237,7 +237,7 @@ class Leading:
         replica.tracker = SessionTracker(settings.tick_ms)
         for session_id, session in tree.sessions.items():
             replica.tracker.add(session_id, session.timeout_ms, replica.now_ms)
-        self._propose_members(reconfiguration.introduce(self.proposed_zxid + 1, replica.time_ms))
+        self._propose_members(reconfiguration.store_initial_members(self.proposed_zxid + 1, replica.time_ms))
         self._downgrade = Downgrade(replica, reconfiguration, self.propose_own)
 
     # --- load -------------------------------------------------------------------------------------
@@ -248,7 +248,7 @@ class Leading:
         return len(self._open) + self.replica.pending_count
 
     @property
-    def open_count(self) -> int:
+    def unsealed_count(self) -> int:
         """The number of proposals that are not yet in a segment."""
         return len(self._open)
 
@@ -344,7 +344,7 @@ class Leading:
             path = data[path_at:path_end]
             if (last_set := outstanding.sets.get(path)) is not None:
                 version = last_set[6]
-            elif path in tree.special or path in outstanding.prospects or path == CONFIG:
+            elif path in tree.special or path in outstanding.changes or path == CONFIG:
                 version = -1
             else:
                 record = tree.records.get(path)
@@ -390,8 +390,8 @@ class Leading:
             is_plain = is_sequential is not None and (is_sequential or name) and not name.strip(PLAIN_CHARACTERS)
             # A path without a slash is invalid. So is "//x", although its parent looks like the root.
             if is_plain and slash and head != ROOT:
-                parent_path, prospects = head or ROOT, outstanding.prospects
-                parent = prospects.get(parent_path) or outstanding.look(parent_path) or GONE
+                parent_path, prospects = head or ROOT, outstanding.changes
+                parent = prospects.get(parent_path) or outstanding.get(parent_path) or GONE
                 _, exists, version, aversion, created, children, owner, acl = parent
                 if is_sequential:
                     path = SEQUENTIAL % (path, created)
@@ -426,9 +426,9 @@ class Leading:
                 raise SystemFailureError
         if reserve is None:
             return prepare()
-        costs = reserve.demand(requester, requests)
+        costs = reserve.check_costs(requester, requests)
         txn = prepare()
-        reserve.draw(requester, txn, costs)
+        reserve.charge(requester, txn, costs)
         return txn
 
     def _prepare_other(self, context: Asking, opcode: int, body: Reader) -> Txn:
@@ -449,7 +449,7 @@ class Leading:
         replica.outstanding_bytes += proposal.size
         if self._memory_limit.reserve is not None:
             # The fast paths' plain tuples never get here.
-            self._memory_limit.reserve.give_back(cast("Txn", proposal.txn))
+            self._memory_limit.reserve.refund(cast("Txn", proposal.txn))
 
     def _propose_error(self, requester: Asker, xid: int, opcode: int, code: int, size: int) -> None:
         """Propose an error txn for a request, without parsing it."""
@@ -461,12 +461,12 @@ class Leading:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
         session_id = connecting.new_id(self.replica)  # No session has this id. It lets the log attribute the write.
         requester = Remote(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
-        self.origins.tell(self.proposed_zxid + 1, session_id, requester.identities, 0)
+        self.origins.record(self.proposed_zxid + 1, session_id, requester.identities, 0)
         self.propose_request(requester, 0, opcode, Reader(body)).conversation = None
 
     # --- proposals to segments --------------------------------------------------------------------
 
-    def fill(self) -> None:
+    def propose_noop(self) -> None:
         """Propose a no-op txn, unless a proposal is already queued."""
         if not self._open:
             replica = self.replica
@@ -501,25 +501,25 @@ class Leading:
             proposals, self._open = proposals[:count], proposals[count:]
         else:
             self._open = []
-            self.brings = None
+            self.new_members = None
         tree = replica.tree
         txns = [proposal.txn for proposal in proposals]
         sealed = segment.encode(
             txns,
-            packed=None if replica.passes is None else replica.passes.pack_txns(txns),
+            packed=None if replica.extension is None else replica.extension.pack_txns(txns),
             prev_zxid=replica.learned_zxid,
             first_zxid=self._sealed_zxid + 1,
             digest_zxid=tree.zxid,
             digest=tree.digest,
             prev_crc=replica.learned_crc,
-            notes=self.origins.take() if self.origins.notes else (),
+            notes=self.origins.take_records() if self.origins.notes else (),
         )
         self._sealed_zxid = sealed.last_zxid
         replica.figures.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
-        if self.origins.is_due_again(len(sealed.data)):
+        if self.origins.is_repeat_due(len(sealed.data)):
             self._log_all_origins()
         self.claims = _claims_of(proposals) if self._has_remote else _NO_CLAIMS
-        replica.expect(sealed, proposals)
+        replica.add_pending(sealed, proposals)
         return sealed
 
     @property
@@ -529,7 +529,7 @@ class Leading:
 
     def _count_sealable(self) -> int:
         """Return how many of the queued proposals may go into the next segment."""
-        self.brings = None
+        self.new_members = None
         proposals = self._open
         count = min(_count_within(proposals, self._segment_bytes_max), self._zxid_max - self._sealed_zxid)
         pending = self.reconfiguration.pending
@@ -537,16 +537,16 @@ class Leading:
             at = next((index for index, proposal in enumerate(proposals) if proposal.txn is pending[0]), None)
             if at is not None:  # A reconfig gets its own segment, because later txns also need the new members' quorum.
                 count = min(count, max(at, 1))
-                self.brings = pending[1] if not at else None
+                self.new_members = pending[1] if not at else None
         return count
 
-    def lose_proposals(self) -> None:
+    def abort_proposals(self) -> None:
         """Fail all outstanding proposals because the disk was full, and send their clients errors.
 
         Sessions that were about to expire get another timeout. Clients that were connecting have to retry.
         """
         replica = self.replica
-        lost = replica.forget_pending() + self._open
+        lost = replica.discard_pending() + self._open
         self._open = []
         replica.outstanding.clear()
         replica.outstanding_bytes = 0
@@ -559,16 +559,16 @@ class Leading:
             replica.audit(lost, has_failed=True)
         for proposal in lost:
             self._abort(proposal)
-        replica.syncs.release()
+        replica.syncs.complete_all()
         self._reconfig_retry_ms = replica.now_ms + _RECONFIG_RETRY_MS
 
     def _abort(self, proposal: Proposal) -> None:
         replica, txn, conversation = self.replica, proposal.txn, proposal.conversation
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
-            if txn.session_id in replica.attached:
+            if txn.session_id in replica.by_session:
                 # Its requests since then were dropped without a reply, so the client has to reconnect.
-                replica.attached[txn.session_id].end("its session could not be closed, because the disk is full")
+                replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
         if not isinstance(conversation, Conversation):
@@ -579,7 +579,7 @@ class Leading:
             answer_syncs(replica, conversation)
             answer_proposal(replica, conversation, proposal, replica.tree.zxid, SystemFailureError.code, b"")
 
-    def claim(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
+    def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return proposals without clients. A leader does not receive segments, so it has no claims."""
         return unclaimed(txns)
 
@@ -592,7 +592,7 @@ class Leading:
 
     def _queue_if_needed(self, waiting: Waiting) -> bool:
         """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if they are."""
-        ticket = self._ensemble.confirm()
+        ticket = self._ensemble.confirm_leadership()
         if not ticket and not self.outstanding_count:
             return False
         waiting.zxid = self._newest_zxid
@@ -607,7 +607,7 @@ class Leading:
         """The zxid of the newest txn. `proposed_zxid` is not a real txn until the epoch has its first."""
         return self.proposed_zxid if self.outstanding_count else self.replica.tree.zxid
 
-    def confirmed(self, ticket: int) -> None:
+    def on_confirmed(self, ticket: int) -> None:
         """Release the requests that waited for this leadership check or an earlier one."""
         while self._unconfirmed and self._unconfirmed[0][0] <= ticket:
             _, waiting = self._unconfirmed.popleft()
@@ -615,13 +615,13 @@ class Leading:
                 self._ensemble.relay(*waiting)
             else:
                 waiting.is_confirmed = True
-        self.replica.syncs.answer_due(self.replica.tree.zxid)
+        self.replica.syncs.complete_due(self.replica.tree.zxid)
 
     # --- learners ---------------------------------------------------------------------------------
 
-    def take(self, link: int, server_id: int, message: LinkMessage) -> None:
+    def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
-        passes = self.replica.passes
+        passes = self.replica.extension
         if isinstance(message, Forwards) and passes is not None:
             passes.take_forwards(self.replica, self, link, server_id, message.forwards, self._take_forward)
         elif isinstance(message, Forwards):
@@ -630,14 +630,14 @@ class Leading:
         elif isinstance(message, Forward):
             self._take_forward(link, server_id, message)
         elif isinstance(message, Pong):
-            self._memory_limit.heard(server_id, is_tight=message.is_tight)
-            self.heed_memory()
+            self._memory_limit.on_report(server_id, is_tight=message.is_at_memory_limit)
+            self.on_memory_changed()
             for session_id in message.touched:
                 # Accept this from any server, because `owners` may be stale: a Revalidate from the server that the
                 # client left can arrive after the one from its current server.
                 self.touch(session_id)
         elif isinstance(message, SyncRequest):
-            ticket = self._ensemble.confirm()
+            ticket = self._ensemble.confirm_leadership()
             answer = Synced(SYNCED, message.ticket, self._newest_zxid)
             if ticket:
                 self._unconfirmed.append((ticket, (link, answer)))
@@ -654,11 +654,11 @@ class Leading:
 
         def tell(granted_ms: int) -> None:
             """Reply to the learner. A timeout of 0 is a refusal."""
-            if granted_ms and session_id in self.replica.attached:
-                self.replica.attached[session_id].end(f"its session has moved to server {server_id}")
+            if granted_ms and session_id in self.replica.by_session:
+                self.replica.by_session[session_id].end(f"its session has moved to server {server_id}")
             if granted_ms:
                 identities = tuple(Identity(*identity) for identity in message.identities)
-                self.origins.tell(self.proposed_zxid + 1, session_id, identities, message.port)
+                self.origins.record(self.proposed_zxid + 1, session_id, identities, message.port)
             self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, granted_ms))
 
         self._revalidate_session(session_id, message.password, message.timeout_ms, server_id, tell)
@@ -668,7 +668,7 @@ class Leading:
         origin = self.origins.noted.get(session_id)
         if origin is None or origin != (identities, port):
             origin = tuple(Identity(*identity) for identity in identities), port
-            self.origins.tell(self.proposed_zxid + 1, session_id, *origin)
+            self.origins.record(self.proposed_zxid + 1, session_id, *origin)
         is_local = kind == FORWARD_LOCAL
         remote = Remote(link, server_id, ticket, session_id, origin[0], is_local)
         self._has_remote = True
@@ -694,12 +694,14 @@ class Leading:
 
     def has_session(self, session_id: int) -> bool:
         """Return whether the session is alive."""
-        return session_id in self.replica.tracker or session_id in self.replica.local
+        return session_id in self.replica.tracker or session_id in self.replica.local_sessions
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
         replica = self.replica
-        return replica.tracker.touch(session_id, replica.now_ms) or replica.local.touch(session_id, replica.now_ms)
+        return replica.tracker.touch(session_id, replica.now_ms) or replica.local_sessions.touch(
+            session_id, replica.now_ms
+        )
 
     def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
@@ -707,22 +709,22 @@ class Leading:
         if not self._has_room_for(session_id, conversation):
             conversation.end(connecting.NO_MEMORY)
             return
-        self.tell_origin(session_id, conversation)
-        conversation.state = ConversationState.JOINING
+        self.log_origin(session_id, conversation)
+        conversation.state = ConversationState.CONNECTING
         self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
 
     def _has_room_for(self, session_id: int, requester: Asker) -> bool:
         reserve = self._memory_limit.reserve
-        return reserve is None or reserve.admit(session_id, requester)
+        return reserve is None or reserve.admit_session(session_id, requester)
 
-    def reclaim_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
         replica, session_id, password = self.replica, request.session_id, request.password or b""
-        conversation.state = ConversationState.JOINING
+        conversation.state = ConversationState.CONNECTING
 
         def tell(granted_ms: int) -> None:
             """Reply to the client with the session's timeout, or refuse it if that is 0."""
-            if conversation.state != ConversationState.JOINING:
+            if conversation.state != ConversationState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
                 connecting.admit(replica, conversation, session_id, granted_ms, password)
@@ -734,7 +736,7 @@ class Leading:
     def _upgrade_session(self, conversation: Conversation) -> None:
         """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
         replica, session_id = self.replica, conversation.session_id
-        timeout_ms, password = replica.local.hand_over(conversation)
+        timeout_ms, password = replica.local_sessions.remove_for_upgrade(conversation)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(conversation, session_id, timeout_ms, password)
 
@@ -747,7 +749,7 @@ class Leading:
         if remote.session_id in self.replica.tree.sessions or remote.session_id in self.opening:
             self._propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
         elif not self._has_room_for(remote.session_id, remote):
-            self.origins.forget(remote.session_id)
+            self.origins.remove(remote.session_id)
             self._propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
@@ -817,10 +819,10 @@ class Leading:
                 break
             left -= len(path)
             context = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
-            txn = self.prepare.shed(context, path)
+            txn = self.prepare.delete_ephemeral(context, path)
             self.propose(Proposal(txn, None, 0, Opcode.DELETE, replica.now_ms, size=len(path)))
 
-    def session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
+    def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
         if session_id not in self.opening:
             return
@@ -830,46 +832,48 @@ class Leading:
         own_id = replica.settings.server_id
         self.owners[session_id] = conversation.server_id if isinstance(conversation, Remote) else own_id
 
-    def session_closed(self, session_id: int) -> None:
+    def on_session_closed(self, session_id: int) -> None:
         """Drop the session's deadline, owner and origin."""
         self.replica.tracker.remove(session_id)
         self.owners.pop(session_id, None)
-        self.origins.forget(session_id)
+        self.origins.remove(session_id)
 
-    def identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: Conversation) -> None:
         """Log the client's current identities, which apply to its writes from now on."""
         if conversation.session_id:
-            self.tell_origin(conversation.session_id, conversation)
+            self.log_origin(conversation.session_id, conversation)
 
-    def tell_origin(self, session_id: int, conversation: Conversation) -> None:
+    def log_origin(self, session_id: int, conversation: Conversation) -> None:
         """Log the address and identities of a session's client."""
-        self.origins.tell(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
+        self.origins.record(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
 
     def _log_all_origins(self) -> None:
-        for session_id, conversation in self.replica.attached.items():
-            self.tell_origin(session_id, conversation)
+        for session_id, conversation in self.replica.by_session.items():
+            self.log_origin(session_id, conversation)
 
     # --- maintenance ------------------------------------------------------------------------------
 
-    def config_applied(self) -> None:
+    def on_config_applied(self) -> None:
         """Finish the pending reconfig, so that the next one can start."""
-        if self.reconfiguration.applied():
+        if self.reconfiguration.on_applied():
             # The version was lowered. A further txn records on every disk that this is committed, so that an older
             # release can start there.
-            self.fill()
+            self.propose_noop()
 
-    def heed_memory(self) -> None:
+    def on_memory_changed(self) -> None:
         """Re-evaluate whether writes that grow the tree are refused."""
         self._memory_limit.tick(self.reconfiguration.members)
 
     def tick(self) -> None:
         """Do the periodic work: check memory and membership, expire sessions, and reap container and TTL znodes."""
         replica = self.replica
-        self.heed_memory()
+        self.on_memory_changed()
         at = self.proposed_zxid + 1, replica.time_ms
         change = self.reconfiguration
         if replica.now_ms >= self._reconfig_retry_ms:
-            self._propose_members(change.introduce(*at) or change.heed_lines(*at) or change.go_over(*at))
+            self._propose_members(
+                change.store_initial_members(*at) or change.adopt_configured_members(*at) or change.change_version(*at)
+            )
         self._downgrade.tick()
         self._expire_sessions()
         self._reaper.tick()

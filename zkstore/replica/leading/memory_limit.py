@@ -39,7 +39,7 @@ class MemoryLimit:
         self._replica.refuses_growth = refuses_growth
         self.reserve = (self.reserve or Reserve(self._replica)) if refuses_growth else None
 
-    def heard(self, server_id: int, *, is_tight: bool) -> None:
+    def on_report(self, server_id: int, *, is_tight: bool) -> None:
         """Record whether a learner is at its memory limit."""
         if is_tight:
             self._at_limit.add(server_id)
@@ -50,7 +50,7 @@ class MemoryLimit:
         """Re-evaluate the limit. Learners that are out of sync are dropped, because they would not report recovery."""
         replica = self._replica
         if self._at_limit:
-            self._at_limit &= self._ensemble.in_step()
+            self._at_limit &= self._ensemble.synced_learners()
         tight_voters = sorted(self._at_limit & members.voters) if members is not None else []
         self._set_refuses_growth(replica.is_memory_tight or bool(tight_voters))
         if tight_voters != self._reported:

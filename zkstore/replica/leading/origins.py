@@ -39,7 +39,7 @@ class Origins:
         self._noted_before: dict[int, NotedOrigin] = {}
         self._bytes = 0
 
-    def tell(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
+    def record(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """Record that a session's client has these identities and this port from `zxid` on."""
         origin = _fingerprint(identities), port
         if self.noted.get(session_id) == origin:
@@ -49,17 +49,17 @@ class Origins:
         self.noted[session_id] = origin
         self.notes[session_id, zxid] = OriginNote(zxid, session_id, origins.make(identities, port))
 
-    def forget(self, session_id: int) -> None:
+    def remove(self, session_id: int) -> None:
         """Drop the origin of a session that has ended."""
         self.noted.pop(session_id, None)
         self._noted_before.pop(session_id, None)
 
-    def take(self) -> list[OriginNote]:
+    def take_records(self) -> list[OriginNote]:
         """Remove and return the records for the next segment."""
         taken = list(islice(self.notes, limits.SEGMENT_TXNS_MAX))
         return [self.notes.pop(key) for key in taken]
 
-    def is_due_again(self, logged_bytes: int) -> bool:
+    def is_repeat_due(self, logged_bytes: int) -> bool:
         """Count logged bytes, and return whether it is time to repeat all origins.
 
         The leader then logs its own clients at once, and learners' clients at their next write.

@@ -161,14 +161,14 @@ class Preparation:
         requested = _not_null(request.path)
         parent_path = paths.requested_parent(requested)
         acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
-        parent = self._outstanding.look(parent_path)
+        parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(requested)
         if parent.acl is not OPEN_ACL:
             self._check_acl(acls.CREATE, parent.acl, context, requested)
         path = paths.sequential(requested, parent.created) if flags in _SEQUENTIAL else requested
         paths.check(path)
-        if self._outstanding.look(path) is not None:
+        if self._outstanding.get(path) is not None:
             raise NodeExistsError(path)
         if parent.is_ephemeral:
             raise NoChildrenForEphemeralsError(path)
@@ -179,13 +179,13 @@ class Preparation:
         kind, created = CREATE, created + 1
         if not created & COUNTER_MAX:
             kind, created = self._overflow_counter(created)
-        self._outstanding.expect(
+        self._outstanding.put(
             parent_path,
             make_prospect((zxid, True, version, aversion, created, num_children + 1, parent_owner, parent_acl)),
         )
-        self._outstanding.expect(path, make_prospect((zxid, True, 0, 0, 0, 0, owner, acl)))
+        self._outstanding.put(path, make_prospect((zxid, True, 0, 0, 0, 0, owner, acl)))
         if owner == session_id:
-            self._outstanding.note_birth(owner, path)
+            self._outstanding.add_ephemeral(owner, path)
         entries = None if acl is OPEN_ACL else acl
         return _make_create((kind, session_id, cxid, time_ms, path, request.data, entries, owner))
 
@@ -201,11 +201,11 @@ class Preparation:
         if path in paths.PROTECTED:
             raise BadArgumentsError(path)
         parent_path = paths.requested_parent(path)
-        parent = self._outstanding.look(parent_path)
+        parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(path)
         self._check_acl(acls.DELETE, parent.acl, context, path)
-        znode = self._outstanding.look(path)
+        znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
         _check_version(request.version, znode.version, path)
@@ -217,7 +217,7 @@ class Preparation:
     def set_data(self, context: Asking, request: SetDataRequest) -> SetDataTxn:
         """Prepare a setData."""
         path = request.path or b""
-        znode = self._outstanding.look(path)
+        znode = self._outstanding.get(path)
         if znode is None:
             paths.check(path)
             raise NoNodeError(path)
@@ -233,41 +233,39 @@ class Preparation:
             raise BadVersionError(path)
         _, _, version, aversion, created, num_children, owner, acl = znode
         version = next_version(version)
-        self._outstanding.expect(
-            path, Prospect(context.zxid, True, version, aversion, created, num_children, owner, acl)
-        )
+        self._outstanding.put(path, Prospect(context.zxid, True, version, aversion, created, num_children, owner, acl))
         return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
     def set_acl(self, context: Asking, request: SetAclRequest) -> SetAclTxn:
         """Prepare a setACL. The request's version is compared with the ACL version."""
         path = _valid_path(request.path)
         acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
-        znode = self._outstanding.look(path)
+        znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
         self._check_acl(acls.ADMIN, znode.acl, context, path)
         _check_version(request.version, znode.aversion, path)
         aversion = next_version(znode.aversion)
-        self._outstanding.expect(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
+        self._outstanding.put(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
         return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, aversion)
 
-    def may_reconfigure(self, context: Asking) -> Prospect:
+    def check_reconfig_permission(self, context: Asking) -> Prospect:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
-        znode = self._outstanding.look(CONFIG)
+        znode = self._outstanding.get(CONFIG)
         assert znode is not None, "every tree has this znode"
         self._check_acl(acls.WRITE, znode.acl, context, CONFIG)
         return znode
 
     def reconfig(self, context: Asking, data: bytes) -> ReconfigTxn:
         """Prepare a reconfig. The caller has already checked everything except the permission."""
-        znode = self.may_reconfigure(context)
-        self._outstanding.expect(CONFIG, znode._replace(zxid=context.zxid, version=-1))
+        znode = self.check_reconfig_permission(context)
+        self._outstanding.put(CONFIG, znode._replace(zxid=context.zxid, version=-1))
         return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 
     def check(self, context: Asking, request: CheckVersionRequest) -> None:
         """Run a multi's check operation, which changes nothing."""
         path = _valid_path(request.path)
-        znode = self._outstanding.look(path)
+        znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
         self._check_acl(acls.READ, znode.acl, context, path)
@@ -293,14 +291,14 @@ class Preparation:
                 else:
                     changes.append(self.change(context, opcode, operation))
             except RequestError as cause:
-                self._outstanding.take_back()
+                self._outstanding.rollback()
                 for rolled_back in changes:
                     if isinstance(rolled_back, CreateTxn) and rolled_back.owner == context.session_id:
-                        self._outstanding.retire_birth(context.session_id, rolled_back.path)
+                        self._outstanding.retire_ephemeral(context.session_id, rolled_back.path)
                 if isinstance(cause, MarshallingError):
                     raise  # A malformed request fails as a whole, without per-operation results.
                 raise MultiFailedError(index, cause) from cause
-        self._outstanding.keep()
+        self._outstanding.commit()
         return MultiTxn(MULTI, context.session_id, context.cxid, context.time_ms, tuple(changes))
 
     def change(self, context: Asking, opcode: int, request: object) -> Change:
@@ -322,22 +320,22 @@ class Preparation:
         owned = outstanding.ephemerals(context.session_id)
         gone = GONE._replace(zxid=zxid)
         for path in owned:
-            outstanding.expect(path, gone)
+            outstanding.put(path, gone)
         # Update each parent only once: a session can own tens of thousands of znodes, and this blocks all clients.
         for parent_path, count in Counter(map(paths.parent_of, owned)).items():
-            parent = outstanding.look(parent_path)
+            parent = outstanding.get(parent_path)
             assert parent is not None, f"{parent_path!r} has children, but does not exist"
-            outstanding.expect(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - count))
+            outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - count))
         return CloseSessionTxn(CLOSE_SESSION, context.session_id, context.cxid, context.time_ms, tuple(owned))
 
-    def shed(self, context: Asking, path: bytes) -> DeleteTxn:
+    def delete_ephemeral(self, context: Asking, path: bytes) -> DeleteTxn:
         """Prepare the deletion of an ephemeral znode whose session is about to be closed."""
         self._record_deletion_of(context.zxid, path)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
     def reap(self, context: Asking, path: bytes) -> DeleteTxn | None:
         """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it."""
-        znode = self._outstanding.look(path)
+        znode = self._outstanding.get(path)
         if znode is None or znode.zxid or znode.num_children:
             return None
         self._record_deletion_of(context.zxid, path)
@@ -347,13 +345,13 @@ class Preparation:
 
     def _record_deletion_of(self, zxid: int, path: bytes) -> None:
         parent_path = paths.parent_of(path)
-        znode, parent = self._outstanding.look(path), self._outstanding.look(parent_path)
+        znode, parent = self._outstanding.get(path), self._outstanding.get(parent_path)
         assert znode is not None and parent is not None, f"{path!r} cannot be deleted, because it does not exist"
         self._record_deletion(zxid, path, znode, parent_path, parent)
 
     def _record_deletion(self, zxid: int, path: bytes, znode: Prospect, parent_path: bytes, parent: Prospect) -> None:
-        self._outstanding.expect(path, znode._replace(zxid=zxid, exists=False))
-        self._outstanding.expect(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
+        self._outstanding.put(path, znode._replace(zxid=zxid, exists=False))
+        self._outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
 
     def _check_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
         """Refuse a write that exceeds a hard limit of the nearest quota. As in ZooKeeper, committed usage counts."""

@@ -90,13 +90,13 @@ class Reconfiguration:
         wanted = replace(wanted, ensemble_version=members.ensemble_version)
         # Current observers do not count, as in Apache's server, where they send no acks. One that was removed first
         # does count.
-        if not self._ensemble.is_supported(wanted, without=members.observers):
+        if not self._ensemble.has_synced_quorum(wanted, without=members.observers):
             raise NewConfigNoQuorumError
         txn = preparation.reconfig(context, wanted.format().encode())
         self.pending = txn, wanted
         return txn
 
-    def introduce(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
+    def store_initial_members(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return the txn by which an ensemble's first leader stores the initial membership, or None if that is done.
 
         As in Apache's server, the config version is the first zxid of the epoch. Clients' tests expect 100000000.
@@ -107,20 +107,20 @@ class Reconfiguration:
         reached = max(self.members.ensemble_version, OVERFLOWING if self._replica.tree.overflowed else FIRST)
         return self._own_change(replace(self.members, version=version, ensemble_version=reached), time_ms)
 
-    def heed_lines(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
+    def adopt_configured_members(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that adopts the membership in the configuration files, or None if no change is due or possible.
 
         A quorum must have been started with the same new server lines, and a quorum of the new members must be in sync.
         """
         if self.members is None or self.pending is not None:
             return None
-        wanted = self._ensemble.wanted_members()
-        if wanted is None or not self._ensemble.is_supported(wanted):
+        wanted = self._ensemble.configured_members()
+        if wanted is None or not self._ensemble.has_synced_quorum(wanted):
             return None
         self._replica.notice(f"the members change to those of the server lines: {' '.join(wanted.lines())}")
         return self._own_change(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
 
-    def go_over(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
+    def change_version(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
 
         The version rises once all members have supported it for a while. It falls at once if all members request that,
@@ -155,12 +155,14 @@ class Reconfiguration:
         A standalone server has no peers to wait for, so this call switches it to that version.
         """
         if self.members is None:
-            return downgrade_order.ORDER not in self._replica.tree.records and self._ensemble.go_over_alone(version)
+            return downgrade_order.ORDER not in self._replica.tree.records and self._ensemble.set_standalone_version(
+                version
+            )
         return version <= self.version
 
-    def return_alone(self) -> None:
+    def downgrade_standalone(self) -> None:
         """Switch a standalone server to the format version that release 0.1.0 reads."""
-        self._ensemble.go_over_alone(SPOKEN_BEFORE.most)
+        self._ensemble.set_standalone_version(SPOKEN_BEFORE.most)
 
     @property
     def version(self) -> int:
@@ -170,7 +172,7 @@ class Reconfiguration:
         reached = self.members.ensemble_version
         return reached if self.pending is None else min(reached, self.pending[1].ensemble_version)
 
-    def hindrances(self) -> tuple[str, ...]:
+    def downgrade_blockers(self) -> tuple[str, ...]:
         """Return the reasons that block a downgrade to 0.1.0. There are none if it is possible now or very soon."""
         reasons = [
             f"sequence numbers below {path.decode()} have passed {COUNTER_MAX}, and the previous release cannot"
@@ -180,7 +182,7 @@ class Reconfiguration:
         if not reasons and self._has_overflowed():
             reasons = [f"sequence numbers are about to pass {COUNTER_MAX}"]
         if self.members is not None and self.members.ensemble_version > SPOKEN_BEFORE.most:
-            away = sorted(self._ensemble.away())
+            away = sorted(self._ensemble.absent_members())
             reasons += [f"server {server_id} is down, and has to take part: start it as it was" for server_id in away]
         return tuple(reasons)
 
@@ -188,7 +190,7 @@ class Reconfiguration:
         """Return whether a sequence counter is negative, or will be once the outstanding txns are applied."""
         return bool(self._replica.tree.overflowed) or self._replica.outstanding.overflows
 
-    def applied(self) -> bool:
+    def on_applied(self) -> bool:
         """Make the pending membership current, now that its txn is applied. Return whether it lowered the version."""
         assert self.pending is not None, "no reconfig is pending"
         before = self.members

@@ -76,7 +76,7 @@ class Reserve:
         self._by_session: Counter[int] = Counter()
         self._by_path: dict[bytes, list[_Charge]] = {}
 
-    def admit(self, session_id: int, requester: Asker) -> bool:
+    def admit_session(self, session_id: int, requester: Asker) -> bool:
         """Return whether a new session fits. Some always do, or no client could connect to delete znodes."""
         host = _host_of(requester)
         if self._sessions.left_bytes(max(self._replica.reserve_bytes, _SESSIONS_BYTES_MIN), host) < _SESSION_BYTES:
@@ -85,7 +85,7 @@ class Reserve:
         self._new_sessions[session_id] = host
         return True
 
-    def demand(self, requester: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
+    def check_costs(self, requester: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
         costs = [self._cost(each, requester.identities) for each in requests if type(each) is not CheckVersionRequest]
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
@@ -99,7 +99,7 @@ class Reserve:
                 raise SystemFailureError
         return costs
 
-    def draw(self, requester: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
+    def charge(self, requester: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
         """Charge for a write that has passed `check_costs` and all other checks."""
         pool, host = self._pool_of(requester), _host_of(requester)
         for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
@@ -108,7 +108,7 @@ class Reserve:
                 self._by_session[requester.session_id] += size
                 pool.draw(host, size)
 
-    def give_back(self, txn: Txn) -> None:
+    def refund(self, txn: Txn) -> None:
         """Refund the charges for the znodes that a txn deletes, and for the session that it closes."""
         if isinstance(txn, CloseSessionTxn) and txn.session_id in self._new_sessions:
             self._sessions.draw(self._new_sessions.pop(txn.session_id), -_SESSION_BYTES)

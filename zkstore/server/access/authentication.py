@@ -45,7 +45,7 @@ class Authentication(NamedTuple):
     certificates: Certificates | None
     peer_certificates: Certificates | None
     acl_schemes: frozenset[str]
-    demanded_schemes: frozenset[str]
+    required_schemes: frozenset[str]
     sasl: SaslSettings | None
     users: SaslUsers | None
 

@@ -68,7 +68,7 @@ class Done(NamedTuple):
     """A finished write, with a copy of the state that may change before its line is written."""
 
     proposal: Proposal
-    asker: Conversation | None
+    requester: Conversation | None
     identities: tuple[Identity, ...]
     has_failed: bool
 

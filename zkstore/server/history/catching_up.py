@@ -42,9 +42,9 @@ class CatchingUp:
         self._quiet_until_ms = 0
         # Unbounded, but each feed is queued at most once.
         self._sender, self._receiver = trio.open_memory_channel[Feed](math.inf)
-        replica.mirrors.recall = self._sender.send_nowait
+        replica.mirrors.read_gap = self._sender.send_nowait
 
-    def look_anew(self) -> None:
+    def invalidate(self) -> None:
         """Discard the open files before the next read, because history was erased."""
         self._is_stale = True
 
@@ -57,7 +57,7 @@ class CatchingUp:
                 self._close()
             if not waiting.cancelled_caught and feed.is_open and feed.gap is not None:
                 piece = await trio.to_thread.run_sync(self._piece, feed.gap, abandon_on_cancel=True)
-                self._replica.mirrors.recalled(feed, piece)
+                self._replica.mirrors.on_gap_read(feed, piece)
                 self._settle()
                 if piece is None:
                     await trio.sleep(_AFTER_REFUSAL_S)
@@ -90,7 +90,7 @@ class CatchingUp:
         if self._open is None:
             files = Files(*self._directories, memory.guard, stays_open=True)
             self._open = files, missed.PastAcls(files)
-        self._open[0].tidy()
+        self._open[0].close_replaced()
         replica = self._replica
         access = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         return missed.next_piece(*self._open, gap, access, replica.tree.records.get)

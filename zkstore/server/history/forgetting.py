@@ -53,7 +53,7 @@ class Forgetting:
         self._store = store
         self._checkpoints = checkpoints
         self._is_standalone = is_alone
-        self._last = store.log.last_order
+        self._last = store.log.last_forget_request
         self._report_s = 0.0
 
     async def run(self) -> None:
@@ -82,7 +82,7 @@ class Forgetting:
                 done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
             )
             last = LastOrder(order.zxid, order.name, forget_orders.encode_report(report))
-            await trio.to_thread.run_sync(self._store.log.set_last_order, last)
+            await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
             self._last, self._report_s = last, 0.0
             for invalidate in self.readers:
                 invalidate()
@@ -108,7 +108,7 @@ class Forgetting:
         from zkstore.storage.forgetting import forget  # Imported lazily: such requests are rare.
 
         with self._checkpoints.lock:
-            return forget(self._store, order, may_go_on=self._checkpoints.may_go_on)
+            return forget(self._store, order, may_go_on=self._checkpoints.may_continue)
 
     def _report(self) -> None:
         """Write this server's report on the last request into the tree, retrying until it appears there."""

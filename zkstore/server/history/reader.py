@@ -41,9 +41,9 @@ class Question(NamedTuple):
     """A history request, its requester's access, and the committed zxid at its start. The size limit is approximate."""
 
     request: HistoryRequest
-    asker: HistoryAsker
+    access: HistoryAsker
     end_zxid: int
-    answer_bytes: int = ANSWER_BYTES
+    reply_bytes: int = ANSWER_BYTES
 
 
 def question_of(replica: ReplicaState, lookup: Lookup) -> Question:
@@ -92,7 +92,7 @@ class HistoryReader:
             Kind.EVENTS: self._events,
         }
 
-    def answer(self, query: Question) -> tuple[int, bytes]:
+    def execute(self, query: Question) -> tuple[int, bytes]:
         """Return the reply's error code (0 on success) and its body."""
         found: Any
         try:
@@ -104,7 +104,7 @@ class HistoryReader:
             code, found = error.code, error.path or ""
         except (DamageError, OSError, MemoryError) as error:
             # The error may name a damaged znode, which not every client may see.
-            reason = str(error) if query.asker.is_super else "`zkstore inspect` tells why, on the server's machine"
+            reason = str(error) if query.access.is_super else "`zkstore inspect` tells why, on the server's machine"
             code, found = SystemFailureError.code, f"history cannot be read here: {reason}"
             self.close()
         except StorageError as error:
@@ -136,7 +136,7 @@ class HistoryReader:
     # --- one handler for each kind of request -----------------------------------------------------
 
     def _facts(self, query: Question) -> dict[str, Any]:
-        facts = self._store.newest(query.end_zxid).facts
+        facts = self._store.newest(query.end_zxid).info
         return {
             "end_zxid": query.end_zxid,
             "first_zxid": facts.reach[-1].first_zxid if facts.reach else query.end_zxid,
@@ -146,7 +146,7 @@ class HistoryReader:
             "store_id": facts.store_id,
             "ensemble_id": facts.ensemble_id,
             "epochs": (0, 0) if facts.epochs is None else (facts.epochs.accepted, facts.epochs.current),
-            "sees_all": query.asker.is_super,
+            "sees_all": query.access.is_super,
         }
 
     def _resolve(self, query: Question) -> int:
@@ -158,7 +158,7 @@ class HistoryReader:
 
     def _image(self, query: Question, view: TreeThen) -> bytes:
         path = query.request.path or ROOT
-        then = query.asker.shown(path, view.zxid, view.get(path), self._live_record(path))
+        then = query.access.visible_record(path, view.zxid, view.get(path), self._live_record(path))
         return then[: records_.image_end(then)]
 
     def _children(self, query: Question) -> tuple[bytes, list[bytes], bool]:
@@ -166,9 +166,9 @@ class HistoryReader:
         image = self._image(query, view)
         names: list[bytes] = []
         # The znode's own data may fill a whole frame, so always leave space for some names.
-        size, size_max = 0, max(query.answer_bytes - len(image), query.answer_bytes // 4)
+        size, size_max = 0, max(query.reply_bytes - len(image), query.reply_bytes // 4)
         for name, _ in view.children(path, query.request.after):
-            if not query.asker.names_child(view.zxid, self._live_record(join(path, name))):
+            if not query.access.may_list_child(view.zxid, self._live_record(join(path, name))):
                 continue  # Filter before checking the size, so that "more follows" cannot reveal a hidden child.
             if size > size_max:
                 return image, names, True
@@ -177,13 +177,13 @@ class HistoryReader:
         return image, names, False
 
     def _slice(self, query: Question) -> dict[str, Any]:
-        view, asker = self._view(query), query.asker
-        if not self._clearances.has_all(asker, view, query.end_zxid):
+        view, asker = self._view(query), query.access
+        if not self._clearances.may_copy_all(asker, view, query.end_zxid):
             raise NoAuthError(ROOT)
         rows: list[tuple[bytes, bytes]] = []
         size, is_last = 0, True
         for path, record in view.znodes(after=query.request.after):
-            if size > query.answer_bytes:
+            if size > query.reply_bytes:
                 is_last = False
                 break
             if not asker.may_copy(view.zxid, record, self._live_record(path)):
@@ -200,26 +200,26 @@ class HistoryReader:
         return found
 
     def _segments(self, query: Question) -> tuple[list[bytes], bool]:
-        if not query.asker.is_super:
+        if not query.access.is_super:
             raise NoAuthError(ROOT)  # Segments contain session passwords.
         found: list[bytes] = []
         size = 0
         for segment in self._store.segments(query.request.zxid, query.end_zxid):
-            if size > query.answer_bytes:
+            if size > query.reply_bytes:
                 return found, False
             found.append(segment.data)
             size += len(segment.data)
         return found, True
 
     def _events(self, query: Question) -> tuple[list[walk.Event], int, int]:
-        after, end, asker = query.request.zxid, query.end_zxid, query.asker
+        after, end, asker = query.request.zxid, query.end_zxid, query.access
         root = query.request.path or ROOT
         hearing = None
         if not asker.is_super:
-            asker.demand_open(root, self._live_record(root))
+            asker.check_readable(root, self._live_record(root))
             hearing = walk.Hearing(asker, root, self._live_record, lambda path: self._view(query).get(path))
         segments = self._store.segments(after, end)
-        return walk.events(segments, after, end, root, hearing, query.answer_bytes)
+        return walk.events(segments, after, end, root, hearing, query.reply_bytes)
 
 
 def _sessions_for(

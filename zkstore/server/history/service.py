@@ -35,18 +35,18 @@ class HistoryService:
         self._is_stale = False
         # Unbounded, but each connection has at most one request queued.
         self._sender, self._receiver = trio.open_memory_channel[tuple[Lookup, Question]](math.inf)
-        replica.remember = self.begin
+        replica.read_history = self.begin
 
     def begin(self, lookup: Lookup) -> None:
         """Queue a request that is ready to run, or reject it if it is malformed."""
         try:
             query = question_of(self._replica, lookup)
         except TruncatedRecordError:
-            lookup.answer(MarshallingError.code, b"")
+            lookup.reply(MarshallingError.code, b"")
             return
         self._sender.send_nowait((lookup, query))
 
-    def look_anew(self) -> None:
+    def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
         self._is_stale = True
 
@@ -66,13 +66,13 @@ class HistoryService:
     async def _serve(self, lookup: Lookup, query: Question) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_keepalives, lookup)
-            code, body = await trio.to_thread.run_sync(self._reader.answer, query, abandon_on_cancel=True)
+            code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
             nursery.cancel_scope.cancel()
-        lookup.answer(code, body)
+        lookup.reply(code, body)
         self._settle()
 
     async def _send_keepalives(self, lookup: Lookup) -> None:
         while True:
             await trio.sleep(_KEEPALIVE_INTERVAL_S)
-            lookup.reassure()
+            lookup.keep_alive()
             self._settle()

@@ -81,7 +81,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
 def begin_own(config: Config, ensemble: EnsembleConfig, store: Store, member: StateMachine) -> None:
     """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
     settings, state = _peer_state(config, ensemble, store, member.replica.tree)
-    member.begin_own(settings, ensemble.membership, state, CatchUpLog(store.log, logger.error))
+    member.take_over(settings, ensemble.membership, state, CatchUpLog(store.log, logger.error))
     note_version(store, member)
 
 
@@ -97,7 +97,7 @@ def _peer_state(
         tick_ms=config.tick_ms,
         init_limit=ensemble.init_limit,
         sync_limit=ensemble.sync_limit,
-        wanted=wanted,
+        local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
         ability=Ability(versions.SPOKEN, ensemble.holds_version),
     )
@@ -120,7 +120,7 @@ def note_version(store: Store, member: StateMachine, *, is_ending: bool = False)
     """
     pending = member.peer.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)
-    store.go_over(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
+    store.set_version(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
 
 
 def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membership | None:
@@ -130,8 +130,8 @@ def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membershi
     if agreed is not None:
         named = own_lines.with_own_place(named, ensemble.server_id, agreed)
         if agreed.has_same_members(named):
-            log.set_overruled_lines(members_crc)
-    return None if log.overruled_lines == members_crc else named
+            log.set_overridden_members_crc(members_crc)
+    return None if log.overridden_members_crc == members_crc else named
 
 
 def _warn_if_lines_differ(named: Membership, member: StateMachine) -> None:
@@ -139,7 +139,7 @@ def _warn_if_lines_differ(named: Membership, member: StateMachine) -> None:
     agreed = member.members
     if not agreed.version or agreed.has_same_members(named):
         return
-    if member.peer.wanted is None:
+    if member.peer.local_members is None:
         text = "the server lines are older than the committed membership, which takes precedence"
     else:
         text = (

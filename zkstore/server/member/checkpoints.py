@@ -104,16 +104,16 @@ class Checkpoints:
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
         return txns > 0 and self._store.log.used_bytes() - self._log_bytes_at_checkpoint > growth_max
 
-    def hold(self) -> None:
+    def pause(self) -> None:
         """Start no checkpoint until `resume`, because the tree or the log is about to be replaced."""
         self._is_paused = True
-        self._store.snapshots.haste.set()
+        self._store.snapshots.urgency.set()
 
-    def may_go_on(self) -> bool:
+    def may_continue(self) -> bool:
         """Return whether a long job may keep `lock`, because nothing urgent needs it."""
         return not (self._is_paused or self._is_stopping)
 
-    def go_on(self, tree: Tree) -> None:
+    def resume(self, tree: Tree) -> None:
         """Resume checkpointing, from now on of `tree`."""
         self._is_paused = False
         self._throttle_copies()
@@ -128,7 +128,7 @@ class Checkpoints:
         waiting. Returns False if the disk is full, the server is stopping, or the tree is about to be replaced.
         """
         if with_snapshot:
-            self._store.snapshots.haste.set()  # This also speeds up a copy that is already running.
+            self._store.snapshots.urgency.set()  # This also speeds up a copy that is already running.
         await trio.to_thread.run_sync(self.lock.acquire)
         try:
             return not self._is_paused and await self._write(with_snapshot)
@@ -137,55 +137,55 @@ class Checkpoints:
             if with_snapshot:
                 self._throttle_copies()
 
-    async def spare_readers(self) -> None:
+    async def write_for_readers(self) -> None:
         """Write a checkpoint now if memory is limited. A reader of the files holds all later changes in memory."""
         if self._store.checkpoint.batch_bytes_max is not None and self._tree.zxid > self._done_zxid:
             await self.write()
 
     def expect(self, tree: Tree | None) -> None:
-        """See `Store.expect`."""
-        self._store.expect(tree)
+        """See `Store.expect_incoming`."""
+        self._store.expect_incoming(tree)
 
-    async def copy_past(self) -> Path:
+    async def copy_history(self) -> Path:
         """Copy all committed history to a separate data directory, before the leader's snapshot replaces it.
 
         Raises StorageError.
         """
         in_thread = trio.to_thread.run_sync
-        self._store.snapshots.haste.set()
+        self._store.snapshots.urgency.set()
         await in_thread(self.lock.acquire)
         try:
             log = self._store.log
             await self._await_log(self._tree.zxid)
-            await in_thread(log.set_settled_epoch, log.epochs.accepted)
-            await in_thread(self._store.keep_base)
+            await in_thread(log.set_committed_epoch, log.epochs.accepted)
+            await in_thread(self._store.snapshot_installed_tree)
             return await in_thread(former_history.copy, self._store.directory, self._store.history_bytes_max)
         finally:
             self.lock.release()
             self._throttle_copies()
 
-    def hurry(self) -> None:
+    def begin_shutdown(self) -> None:
         """Finish running work at full speed and within a short deadline, because the server is stopping."""
         self._is_stopping = True
-        haste = self._store.snapshots.haste
+        haste = self._store.snapshots.urgency
         haste.until_s = time.perf_counter() + _SHUTDOWN_DEADLINE_S
         haste.set()
 
-    async def write_last(self) -> None:
+    async def write_final(self) -> None:
         """Write a last checkpoint if that is quick, to save the next start the replay."""
-        self.hurry()
+        self.begin_shutdown()
         if self._tree.dirty_count and self._tree.zxid:
             await self.write()
 
     def _throttle_copies(self) -> None:
         """Throttle snapshot copies again, unless a new tree or the shutdown is still waiting."""
         if not (self._is_paused or self._is_stopping):
-            self._store.snapshots.haste.clear()
+            self._store.snapshots.urgency.clear()
 
     async def _write(self, with_snapshot: bool) -> bool:
         started_s = time.perf_counter()
         try:
-            await trio.to_thread.run_sync(self._store.keep_base)
+            await trio.to_thread.run_sync(self._store.snapshot_installed_tree)
         except (DiskFullError, GivenUpError) as error:
             _log_failure(_NONE_WRITTEN, error)
             return False
@@ -200,7 +200,7 @@ class Checkpoints:
             is_limited = self._store.checkpoint.batch_bytes_max is not None
             slice_, zxid, dirty_count = 1 if is_limited else _SLICE, self._tree.zxid, self._tree.dirty_count
             while znodes := capture.take(slice_):
-                if time.perf_counter() >= self._store.snapshots.haste.until_s:
+                if time.perf_counter() >= self._store.snapshots.urgency.until_s:
                     raise GivenUpError("The server is stopping, and the next start replays the log")
                 await in_thread(self._store.put_checkpoint, znodes)
                 written = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)

@@ -45,7 +45,7 @@ class Companions(Protocol):
         """The election and role metrics, or None on a standalone server."""
 
     @property
-    def has_all(self) -> bool:
+    def learns_only_commits(self) -> bool:
         """Whether every txn that the member receives is already committed, so that it need not wait for its disk."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -70,7 +70,7 @@ class NoNeighbours:
     sources: Final[Mapping[int, Callable[[], None]]] = {}
     role_metrics: Final = None
     mode: Final = "standalone"
-    has_all: Final = False
+    learns_only_commits: Final = False
 
     def __init__(self) -> None:
         self.serving = trio.Event()
@@ -106,13 +106,13 @@ class Attempts:
         self._logged: deque[str] = deque(maxlen=_REMEMBERED_MESSAGES_MAX)
         self._next_warning_s: dict[str, float] = {}
 
-    def tell(self, text: str) -> None:
+    def info(self, text: str) -> None:
         """Log an event of an attempt, unless it was already logged."""
         if text not in self._logged:
             self._logged.append(text)
             self._logger.info("%s", text)
 
-    def complain(self, text: str) -> None:
+    def warn(self, text: str) -> None:
         """Log a warning that needs the operator, at most once every 30 s."""
         now_s = trio.current_time()
         if now_s >= self._next_warning_s.get(text, now_s):
@@ -120,6 +120,6 @@ class Attempts:
             self._next_warning_s[text] = now_s + _WARN_INTERVAL_S
             self._logger.warning("%s", text)
 
-    def succeeded(self) -> None:
+    def reset(self) -> None:
         """Stop suppressing earlier messages, because the server is serving again."""
         self._logged.clear()

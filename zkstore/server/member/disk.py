@@ -76,7 +76,7 @@ class Disk:
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
         self._writer = Writer(store, tree_lock)
-        self.owed = OwedSegments(self._writer.carry_out)
+        self.deferred = OwedSegments(self._writer.execute)
         self._latency = Pace()
         self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
         self._commits: deque[list[TaskReport]] = deque()
@@ -94,7 +94,7 @@ class Disk:
     @property
     def is_busy(self) -> bool:
         """Whether the thread has work that it can make progress on."""
-        return self._pending > 0 or (bool(self.owed) and not self.owed.is_stuck)
+        return self._pending > 0 or (bool(self.deferred) and not self.deferred.is_stuck)
 
     def submit(self, tasks: Sequence[Task], *, are_safe: bool = False) -> list[TaskReport]:
         """Queue tasks after all earlier ones.
@@ -103,9 +103,9 @@ class Disk:
         them.
         """
         if _ONLY_APPENDS.issuperset(map(type, tasks)):
-            if are_safe and self.owed.has_room:
+            if are_safe and self.deferred.has_room:
                 return self._defer(cast("Sequence[Append]", tasks))
-            if self._latency.is_quick and not self._pending and not self.owed:
+            if self._latency.is_fast and not self._pending and not self.deferred:
                 return self._record_latency(self._execute(tasks, self._generation))
         self._submitted += len(tasks)
         self._pending += len(tasks)
@@ -115,7 +115,7 @@ class Disk:
 
     def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
         """Report segments before they are written, or hold the reports back until all earlier tasks are reported."""
-        self.owed.add(tasks)
+        self.deferred.add(tasks)
         for task in tasks:
             self._queue.put(_QueuedTask(self._generation, task, is_deferred=True))
         reports = [TaskReport(task) for task in tasks]
@@ -124,7 +124,7 @@ class Disk:
         self._held_back.setdefault(self._submitted, []).extend(reports)
         return []
 
-    def take(self) -> list[TaskReport]:
+    def take_reports(self) -> list[TaskReport]:
         """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
         self._wakeup.clear()
         taken: list[TaskReport] = []
@@ -143,14 +143,14 @@ class Disk:
         first = reports[0]
         if first.error is None and type(first.task) is Append:
             self.sync_ms.add(first.took_ms)
-            self._latency.took(first.took_ms)
+            self._latency.record(first.took_ms)
         return reports
 
     def before_load(self, make_room: Callable[[], None] | None) -> None:
         """Set `Writer.free_tree`, which runs before the next incoming snapshot is loaded."""
-        self._writer.make_room = make_room
+        self._writer.free_tree = make_room
 
-    def forget(self) -> None:
+    def clear_failure(self) -> None:
         """Acknowledge a failure, so that tasks submitted from now on are executed again."""
         self._generation += 1
         self._pending = 0
@@ -158,7 +158,7 @@ class Disk:
 
     def close(self) -> None:
         """Finish the submitted tasks, and stop the thread."""
-        self.owed.close()
+        self.deferred.close()
         if self._thread.is_alive():
             self._queue.put(None)
             self._thread.join()
@@ -177,7 +177,7 @@ class Disk:
             generation, task, is_deferred = next_
             tasks = [task]
             if is_deferred:
-                self.owed.gather()
+                self.deferred.gather()
             if isinstance(task, Append):
                 waiting = self._more_appends(tasks, next_)
             if is_deferred:
@@ -192,11 +192,11 @@ class Disk:
     def _write_deferred(self, tasks: Sequence[Append], generation: int) -> None:
         """Write deferred segments, retrying as needed. Those after a failure were never reported, and are dropped."""
         if generation <= self._failed_generation:
-            self.owed.drop(tasks)
+            self.deferred.drop(tasks)
             return
         error: StorageError | None = None
         try:
-            for reports in self.owed.write(tasks):
+            for reports in self.deferred.write(tasks):
                 self._report(self._deferred_commits, reports)
                 error = reports[-1].error
         except BaseException:
@@ -224,7 +224,7 @@ class Disk:
         return []
 
     def _execute(self, tasks: Sequence[Task], generation: int) -> list[TaskReport]:
-        reports = self._writer.carry_out(tasks)
+        reports = self._writer.execute(tasks)
         if reports[-1].error is not None:
             self._failed_generation = generation
         return reports
@@ -242,19 +242,19 @@ class Pace:
     """
 
     def __init__(self) -> None:
-        self.is_quick = False
+        self.is_fast = False
         self._average_ms = _FAST_MS
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
-    def took(self, commit_ms: float) -> None:
+    def record(self, commit_ms: float) -> None:
         """Record a commit's duration. It ran inline if the disk `is_fast`, and in the thread otherwise."""
-        if self.is_quick:
+        if self.is_fast:
             self._average_ms += (min(commit_ms, _SPIKE_MS) - self._average_ms) * _WEIGHT
-            self.is_quick = self._average_ms < _FAST_MS and commit_ms < _STANDSTILL_MS
+            self.is_fast = self._average_ms < _FAST_MS and commit_ms < _STANDSTILL_MS
             return
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL if commit_ms > _STALL_MS else self._commits_until_trial - 1
         if not self._commits_until_trial:
-            self.is_quick = True
+            self.is_fast = True
             self._average_ms = _ON_TRIAL_MS
             self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 

@@ -46,7 +46,7 @@ class Overrule(NamedTuple):
 
 
 class Settle(NamedTuple):
-    """Records that this epoch's leader sends only committed txns. See `Log.settled_epoch`."""
+    """Records that this epoch's leader sends only committed txns. See `Log.committed_epoch`."""
 
     epoch: int
 
@@ -90,13 +90,13 @@ class Writer:
     """
 
     def __init__(self, store: Store, tree_lock: threading.Lock) -> None:
-        self.make_room: Callable[[], None] | None = None
+        self.free_tree: Callable[[], None] | None = None
         self._store = store
         self._tree_lock = tree_lock
         self._incoming: tuple[InstallBegin, Checkpoint] | None = None
         self._pending_version: GoOver | None = None
 
-    def carry_out(self, tasks: Sequence[Task]) -> list[TaskReport]:
+    def execute(self, tasks: Sequence[Task]) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_s = time.perf_counter()
         recovered: Recovered | None = None
@@ -139,7 +139,7 @@ class Writer:
                 failpoints.hit("discovery.adopt.before")
                 log.set_epochs(Epochs(max(task.epoch, log.epochs.accepted), task.epoch), enrols=task.enrols)
                 if task.settles:
-                    log.set_settled_epoch(task.epoch)
+                    log.set_committed_epoch(task.epoch)
                 failpoints.hit("discovery.adopt.after")
             case Belong():
                 failpoints.hit("discovery.belong")
@@ -152,21 +152,21 @@ class Writer:
                 self._incoming = task, self._store.begin_incoming()
             case InstallRows():
                 assert self._incoming is not None, "rows of no tree"
-                self._incoming[1].put_for_good(task.rows)
+                self._incoming[1].put_incoming(task.rows)
             case InstallAll():
                 assert self._incoming is not None, "a tree that has not begun"
                 for rows in task.slices():
-                    self._incoming[1].put_for_good(rows)
+                    self._incoming[1].put_incoming(rows)
             case Install():
                 return self._install(task)
             case Probe():
                 log.set_epochs(log.epochs)
             case Overrule():
                 with suppress(StorageError):  # The next required write will report the error.
-                    log.set_overruled_lines(task.members_crc)
+                    log.set_overridden_members_crc(task.members_crc)
             case Settle():
                 with suppress(StorageError):  # Only tools that inspect the directory need this value.
-                    log.set_settled_epoch(task.epoch)
+                    log.set_committed_epoch(task.epoch)
             case GoOver():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.
@@ -184,7 +184,7 @@ class Writer:
         if wanted is None:
             return
         try:
-            self._store.go_over(*wanted)
+            self._store.set_version(*wanted)
             self._pending_version = None
         except StorageError:
             known = reached(self._store.directory)
@@ -196,7 +196,7 @@ class Writer:
         begin, incoming = self._incoming
         sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in task.sessions}
         incoming.finish(Mark(begin.zxid, begin.digest, begin.crc, restarts_log=True), sessions)
-        make_room, self.make_room = self.make_room, None
+        make_room, self.free_tree = self.free_tree, None
         if make_room is not None:
             self._incoming = None
             with self._tree_lock:  # A running checkpoint still reads the old tree.
@@ -208,7 +208,7 @@ class Writer:
         with suppress(ConfigError):  # An observed Apache ensemble may have a configuration that zkstore cannot parse.
             members = members_in(loaded[0])
         if members is not None:
-            self._store.go_over(max(members.ensemble_version, reached(self._store.directory).version))
+            self._store.set_version(max(members.ensemble_version, reached(self._store.directory).version))
         with self._tree_lock:
             self._incoming = None
             failpoints.hit("incoming.before_install")

@@ -52,7 +52,7 @@ _PROBE_EVERY_MS: Final = 2_000
 _ERROR_LOG_INTERVAL_MS: Final = 10_000
 
 _REPORTED_OTHERWISE: Final = frozenset({Probe, Install, Overrule, Settle, GoOver})
-"""Tasks that are not reported through `StateMachine.done`. Nothing waits for the last three."""
+"""Tasks that are not reported through `StateMachine.on_disk_done`. Nothing waits for the last three."""
 
 
 _WAIT_FOR_CLIENTS_S: Final = 0.001  # The resolution of epoll's timeout.
@@ -80,7 +80,7 @@ class Host:
         peers: Companions,
         check_memory: Callable[[], None] = lambda: None,
     ) -> None:
-        self.room_bytes: int | None = None
+        self.headroom_bytes: int | None = None
         self._check_memory = check_memory
         self._unchecked_bytes = self._incoming_bytes = 0
         self.disk = Disk(store, checkpoints.lock)
@@ -103,9 +103,9 @@ class Host:
             Note: lambda effect: logger.info("%s", effect.text),
             Stop: self._stop,
         }
-        self.meet(peers)
+        self.set_peers(peers)
 
-    def meet(self, peers: Companions) -> None:
+    def set_peers(self, peers: Companions) -> None:
         """Send to these peers from now on."""
         self._peers = peers
         self._handlers.update(peers.handlers)
@@ -116,7 +116,7 @@ class Host:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
 
-    def note(self, task: Memo) -> None:
+    def record(self, task: Memo) -> None:
         """Have the disk store metadata, without waiting for it."""
         self.disk.submit([task])
 
@@ -140,10 +140,10 @@ class Host:
                 return
             failpoints.hit("write.before_send")
             self._peers.send(tasks)
-            if self.room_bytes is not None:
-                self._count_written(tasks, self.room_bytes)
+            if self.headroom_bytes is not None:
+                self._count_written(tasks, self.headroom_bytes)
             failpoints.hit("write.before_disk")
-            reports = self.disk.submit(tasks, are_safe=self._peers.has_all)
+            reports = self.disk.submit(tasks, are_safe=self._peers.learns_only_commits)
             tasks.clear()
             self._handle_reports(reports)
 
@@ -168,16 +168,16 @@ class Host:
         self._disk_tasks.append(effect)
 
     def _install_rows(self, effect: InstallRows) -> None:
-        if self.room_bytes is not None:
+        if self.headroom_bytes is not None:
             size = sum([len(path) + len(record) for path, record in effect.rows])
             self._incoming_bytes += memory.weight_bytes(size, len(effect.rows))
         self._disk_tasks.append(effect)
 
     def _install(self, effect: Install) -> None:
-        self._checkpoints.hold()
-        if self.room_bytes is not None and self._incoming_bytes > self.room_bytes and self._is_worth_emptying():
+        self._checkpoints.pause()
+        if self.headroom_bytes is not None and self._incoming_bytes > self.headroom_bytes and self._is_worth_emptying():
             logger.info("the leader's tree does not fit into memory beside this server's, which is dropped first")
-            self._replica.rely_on_tree(False)
+            self._replica.set_tree_readable(False)
             self.disk.before_load(partial(memory.empty, self._replica.tree))
         self._disk_tasks.append(effect)
 
@@ -195,7 +195,7 @@ class Host:
 
         Raises StorageError if the log can no longer be trusted, which stops the server.
         """
-        self._handle_reports(self.disk.take())
+        self._handle_reports(self.disk.take_reports())
         self._run_effects()
 
     def _handle_reports(self, reports: list[TaskReport]) -> None:
@@ -210,14 +210,14 @@ class Host:
                 logger.warning("the disk takes writes again")
             if type(task) not in _REPORTED_OTHERWISE:
                 failpoints.hit("write.before_ack")
-                self._member.done(cast("DiskEffect", task))
+                self._member.on_disk_done(cast("DiskEffect", task))
                 failpoints.hit("write.after_ack")
             elif isinstance(task, Probe):
-                self._member.disk_ok()
+                self._member.on_disk_ok()
             elif isinstance(task, Install):
                 assert report.recovered is not None, "an installed tree is a recovered one"
-                self._member.installed(task, report.recovered.tree, self._store.log.start.crc)
-                self._checkpoints.go_on(report.recovered.tree)
+                self._member.on_installed(task, report.recovered.tree, self._store.log.start.crc)
+                self._checkpoints.resume(report.recovered.tree)
 
     def _failed(self, report: TaskReport, error: StorageError) -> None:
         """Handle a failed disk task.
@@ -230,13 +230,13 @@ class Host:
         failpoints.hit("write.failed")
         self._take_effects()
         self._disk_tasks.clear()  # Tasks requested before the member learns of the failure are dropped too.
-        self.disk.forget()
+        self.disk.clear_failure()
         self.disk.before_load(None)
-        self._replica.rely_on_tree(True)
+        self._replica.set_tree_readable(True)
         self._is_failing = True
         if not isinstance(report.task, Probe | Memo | GoOver):
-            self._checkpoints.go_on(self._replica.tree)
-            self._member.failed(report.task, isinstance(error, DiskFullError), str(error))
+            self._checkpoints.resume(self._replica.tree)
+            self._member.on_disk_failed(report.task, isinstance(error, DiskFullError), str(error))
         now_ms = self._replica.now_ms
         if not self._member.peer.takes_part:
             self._probe_at_ms = now_ms + _PROBE_EVERY_MS
@@ -267,11 +267,11 @@ class Batching:
 
     def gather(self) -> None:
         """After reading input, forward requests, and propose the open batch if it is due."""
-        open_count = self._replica.role.open_count
+        open_count = self._replica.role.unsealed_count
         if open_count and self._is_due(open_count):
             self.seal()
         else:
-            self._member.pass_on()
+            self._member.dispatch()
             self._run_effects()
 
     def _is_due(self, open_count: int) -> bool:
@@ -287,10 +287,10 @@ class Batching:
         """
         if self._member.peer.in_flight_count:
             return _WAIT_FOR_QUORUM_S
-        open_count = self._replica.role.open_count
+        open_count = self._replica.role.unsealed_count
         if not open_count:
             self._batch_target = 0
-            self._member.pass_on()  # Sending replies may have admitted requests that were blocked since `gather`.
+            self._member.dispatch()  # Sending replies may have admitted requests that were blocked since `gather`.
             if self._member.effects:
                 self._run_effects()
             awaits_leader = self._replica.pending_count or self._replica.outstanding_bytes
@@ -310,6 +310,6 @@ class Batching:
         The same clients are likely to send again after their replies, so this batch's size is the next one's target.
         """
         self._linger_until_s = None
-        self._batch_target = min(self._replica.role.open_count, _BATCH_TARGET_MAX)
+        self._batch_target = min(self._replica.role.unsealed_count, _BATCH_TARGET_MAX)
         self._member.flush()
         self._run_effects()

@@ -96,7 +96,7 @@ class LeaderSearch:
         """Describe what was found at each address, followed by advice."""
         found, advice = [], []
         for failure in failures:
-            table = _UNREACHABLE_ADVICE if failure.is_out_of_reach else _REJECTED_ADVICE
+            table = _UNREACHABLE_ADVICE if failure.is_unreachable else _REJECTED_ADVICE
             usual = next((text for pattern, text in table if re.search(pattern, failure.reason)), "")
             what, remedy = await self._finding(failure) or (failure.reason, usual)
             found.append(f"{failure.dialler.text}: {what}")
@@ -105,7 +105,7 @@ class LeaderSearch:
 
     async def _finding(self, failure: Failure) -> tuple[str, str] | None:
         """Return what listens at the address and advice, or None if the failure's reason says it all."""
-        if failure.is_out_of_reach or "zkstore manual" in failure.reason:  # That text comes from a zkstore server.
+        if failure.is_unreachable or "zkstore manual" in failure.reason:  # That text comes from a zkstore server.
             return None
         if "b'HTTP/" in failure.reason:
             return "this is an HTTP port, such as the AdminServer's", _QUORUM_PORT
@@ -154,7 +154,7 @@ class LeaderSearch:
     def _proof(self, *, has_served: bool) -> Proof:
         login = None if self._config.login is None else self._new_login
         if self._certificates is None:
-            return Proof(login=login, is_enough=has_served)
+            return Proof(login=login, were_accepted=has_served)
         return Proof(self._certificates.dialling_context, self._certificates.checks_names, login, has_served)
 
     def _new_login(self) -> QuorumLogin:

@@ -44,7 +44,7 @@ class MemberFiles:
         self._has_update = trio.Event()
         self._has_warned = False
 
-    def agreed(self, members: Membership) -> None:
+    def update(self, members: Membership) -> None:
         """Schedule a write of these members, unless they exclude this server, which could not start from that file."""
         if self._server_id in members.by_id:
             self._members = members

@@ -45,7 +45,7 @@ class Neighbours:
         links: the connections to the other members. Incoming messages go straight to the member.
     """
 
-    has_all: Final = False
+    learns_only_commits: Final = False
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Neighbours:
         self.sources: Mapping[int, Callable[[], None]] = {self.links.descriptor: self._turn}
         admits_guests = peer_access.admits_guests(config, reconfig_enabled=settings.reconfig_enabled)
         peer_access.warn_if_open(config, listeners, admits_guests=admits_guests)
-        self.links.greeting.admits = lambda server_id: admits_guests or server_id in config.membership.by_id
+        self.links.admission.admits = lambda server_id: admits_guests or server_id in config.membership.by_id
         self._config = config
         self._member = member
         self._peer = member.peer
@@ -87,7 +87,7 @@ class Neighbours:
             config,
             on_client_move,
             on_lines_outdated,
-            on_members=lambda members: None if self._files is None else self._files.agreed(members),
+            on_members=lambda members: None if self._files is None else self._files.update(members),
         )
         self._leader_link = 0
         self._is_paused = self._is_resigning = False
@@ -96,10 +96,10 @@ class Neighbours:
         self._has_served = True
         self._last_failure = ""
         self.heard, self.dialled, self.received, self.broke = (
-            member.heard,
-            member.dialled,
-            member.received,
-            member.broke,
+            member.on_vote,
+            member.on_dialled,
+            member.on_message,
+            member.on_link_broken,
         )
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: self._gossip,
@@ -112,8 +112,8 @@ class Neighbours:
             Follow: self._follow,
             Look: self._look,
         }
-        self._addresses.follow()
-        self._peer.abilities = self.links.greeting.abilities
+        self._addresses.refresh()
+        self._peer.abilities = self.links.admission.abilities
 
     @property
     def mode(self) -> str:
@@ -133,7 +133,7 @@ class Neighbours:
             self._nursery = None
 
     def tick(self) -> None:
-        self._addresses.follow()
+        self._addresses.refresh()
         if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
             self._warn_at_ms = None
             if self._peer.role == LOOKING:
@@ -159,7 +159,7 @@ class Neighbours:
 
     def accepted(self, link: int, server_id: int) -> None:
         """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
-        self._member.accepted(link)
+        self._member.on_accepted(link)
 
     # --- outgoing messages ------------------------------------------------------------------------
 
@@ -196,17 +196,17 @@ class Neighbours:
         except StorageError as error:
             logger.error("a learner needs a snapshot, but it cannot be sent. %s", error)
             self.links.hang_up(link, "the tree cannot be sent")
-            self._dispatch(partial(self._member.broke, link))
+            self._dispatch(partial(self._member.on_link_broken, link))
             return
         if sent is not None:
             self.role_metrics.snapshot_sent()
-            self._dispatch(partial(self._member.snapshot_sent, link, *sent))
+            self._dispatch(partial(self._member.on_snapshot_sent, link, *sent))
 
     # --- role changes -----------------------------------------------------------------------------
 
     def _note(self, effect: Note) -> None:
         if self._peer.role == LOOKING:
-            self._attempts.tell(effect.text)
+            self._attempts.info(effect.text)
         else:
             logger.info("%s", effect.text)
 
@@ -221,22 +221,22 @@ class Neighbours:
 
     def _serve(self, text: str, *, leads: bool = False, votes: bool = True) -> None:
         logger.info("%s; clients are served", text)
-        self._attempts.succeeded()
+        self._attempts.reset()
         self._warn_at_ms = None
         self._has_served = True
-        self.role_metrics.serves(self._replica.now_ms, leads=leads, votes=votes)
+        self.role_metrics.on_serving(self._replica.now_ms, leads=leads, votes=votes)
         self.serving.set()
 
     def _look(self, effect: Look) -> None:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
-        self._attempts.tell(f"{self._service_status} {how_long}: {effect.reason}")
+        self._attempts.info(f"{self._service_status} {how_long}: {effect.reason}")
         # Start the timer only once, so that repeated failures neither repeat nor delay the warning.
         if self._has_served:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
         self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
-        self.role_metrics.looks(self._replica.now_ms)
+        self.role_metrics.on_looking(self._replica.now_ms)
 
     @property
     def _service_status(self) -> str:

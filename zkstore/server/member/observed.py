@@ -73,18 +73,18 @@ class TakeoverHooks(Protocol):
         wake: set by `ApachePeers`. The takeover calls it to trigger `on_progress` while the leader is silent.
     """
 
-    goes_on: Callable[[], None]
+    wake: Callable[[], None]
 
-    def led(self, leader: str, epoch: int) -> None:
+    def on_synced(self, leader: str, epoch: int) -> None:
         """Called when this server is in sync with the leader at that address."""
 
-    def heed(self, interpreter: Interpreter) -> None:
+    def on_progress(self, interpreter: Interpreter) -> None:
         """Called when the leader has sent something, or this server's disk has written something."""
 
     def keeps_zxid(self, epoch: int) -> int:
         """Return the zxid before which a leader of that epoch must not truncate this server's log, or 0."""
 
-    def lost(self) -> None:
+    def on_link_lost(self) -> None:
         """Called when the link is lost."""
 
 
@@ -105,7 +105,7 @@ class Observed:
         """With a `takeover`, this server is a non-voting follower instead of an observer, and may take over."""
         self._takeover = takeover
         if takeover is not None:
-            takeover.goes_on = self._deliver
+            takeover.wake = self._deliver
         self.serving = trio.Event()
         self.role_metrics = RoleMetrics(member.replica.now_ms)
         self._peer_stream = PeerStream(dispatch)
@@ -115,11 +115,11 @@ class Observed:
         self._config = config
         self._observer_id = config.server_id
         self._checkpoints = checkpoints
-        self._digest_check = member.replica.witness = DigestCheck(member.replica, self._on_digest_mismatch)
+        self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
         self._dispatch = dispatch
         self._record = record
         self._attempts = Attempts(logger)
-        self._search = LeaderSearch(config, member.replica, certificates, self._attempts.complain)
+        self._search = LeaderSearch(config, member.replica, certificates, self._attempts.warn)
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
         self._interpreter: Interpreter | None = None
         self._link: int | None = None
@@ -139,7 +139,7 @@ class Observed:
             Dial: self._dial,
             Send: self._send,
             HangUp: self._hang_up,
-            Note: lambda effect: self._attempts.tell(effect.text),
+            Note: lambda effect: self._attempts.info(effect.text),
             SendSnapshot: self._unexpected,
             Lead: self._unexpected,
             Follow: self._follow,
@@ -151,7 +151,7 @@ class Observed:
         return "looking" if self._member.peer.role == LOOKING else "observer"
 
     @property
-    def has_all(self) -> bool:
+    def learns_only_commits(self) -> bool:
         """True while this server serves as an observer, because observers receive only committed txns."""
         return self._takeover is None and self._replica.role.is_serving
 
@@ -215,16 +215,16 @@ class Observed:
             self._interpreter, self._scope = None, None
             self._checkpoints.expect(None)
             if self._reason:
-                self._attempts.tell(f"{link.name}: {self._reason}")
+                self._attempts.info(f"{link.name}: {self._reason}")
             self._lose_link()
 
     def _lose_link(self) -> None:
         """Notify the member that the link is gone, unless it closed the link itself."""
         if self._link is not None:
             gone, self._link = self._link, None
-            self._dispatch(partial(self._member.broke, gone))
+            self._dispatch(partial(self._member.on_link_broken, gone))
         if self._takeover is not None:
-            self._takeover.lost()
+            self._takeover.on_link_lost()
 
     def _end(self, reason: str) -> None:
         """Close the connection to the leader."""
@@ -235,7 +235,7 @@ class Observed:
     def _fail(self, error: ProtocolError) -> None:
         """Handle a message from the leader that conflicts with this server's state."""
         if isinstance(error, StrangerError):
-            self._attempts.complain(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
+            self._attempts.warn(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
             self._end("")  # No reason, so that it is not logged again on every attempt.
             return
         self._end(str(error))
@@ -255,7 +255,7 @@ class Observed:
             for voter in sorted(voters):
                 state = LEADING if voter == link.server_id else FOLLOWING
                 vote = Vote(VOTE, voter, state, number, link.server_id, epoch, 0, 0)
-                self._dispatch(partial(self._member.heard, vote))
+                self._dispatch(partial(self._member.on_vote, vote))
             if self._link is not None:
                 return
             await trio.sleep(_VOTE_AGAIN_S)
@@ -305,9 +305,9 @@ class Observed:
         if interpreter is None:
             return
         while interpreter.to_learner and self._link is not None:
-            self._member.received(self._link, interpreter.to_learner.popleft())
+            self._member.on_message(self._link, interpreter.to_learner.popleft())
         if self._takeover is not None:
-            self._takeover.heed(interpreter)
+            self._takeover.on_progress(interpreter)
         self._flush()
 
     def _flush(self) -> None:
@@ -317,22 +317,22 @@ class Observed:
             return
         if not self._is_sending:
             outgoing = b"".join(interpreter.to_leader)
-            rest = outgoing[self._peer_stream.say(outgoing) :]
+            rest = outgoing[self._peer_stream.try_send(outgoing) :]
             interpreter.to_leader = [rest] if rest else []
         if interpreter.to_leader:
             self._has_outgoing.set()
 
     def _dial(self, effect: Dial) -> None:
         if self._interpreter is None:
-            self._member.broke(effect.link)
+            self._member.on_link_broken(effect.link)
             return
         self._link = effect.link
-        self._member.dialled(effect.link, effect.server_id)
+        self._member.on_dialled(effect.link, effect.server_id)
 
     def _send(self, effect: Send) -> None:
         if effect.link == self._link and self._interpreter is not None:
             try:
-                self._interpreter.take(effect.message)
+                self._interpreter.from_learner(effect.message)
             except ProtocolError as error:
                 self._fail(error)
             self._deliver()
@@ -358,7 +358,7 @@ class Observed:
             await self._save_history()
         except PeerMessageError as error:
             self._snapshot_failed = True
-            self._attempts.complain(f"{self._leader}: {error}")
+            self._attempts.warn(f"{self._leader}: {error}")
             self._end("its tree cannot be used")
             return
         except ProtocolError as error:
@@ -368,7 +368,7 @@ class Observed:
         except StorageError as error:
             self._snapshot_failed = True
             text = "the leader sent a snapshot, but the existing history cannot be saved first"
-            self._attempts.complain(f"{text}. {error}")
+            self._attempts.warn(f"{text}. {error}")
             self._end("the existing history cannot be saved")
             return
         self._digest_check.arrives(arriving.zxid, arriving.tree.wrapped_digest)
@@ -379,16 +379,16 @@ class Observed:
         self._checkpoints.expect(arrival.tree)
         if self._link is not None:
             member, link = self._member, self._link
-            self._dispatch(partial(member.received, link, arrival.begin))
-            self._dispatch(partial(member.brought, link, arrival.slices))
-            self._dispatch(partial(member.received, link, arrival.end))
+            self._dispatch(partial(member.on_message, link, arrival.begin))
+            self._dispatch(partial(member.on_snapshot_rows, link, arrival.slices))
+            self._dispatch(partial(member.on_message, link, arrival.end))
 
     async def _save_history(self) -> None:
         """Save the history in a separate directory, since the snapshot will not continue it. Raises StorageError."""
         tree = self._replica.tree
         if not counter_of(tree.zxid) and not holds_something(tree):
             return  # Nothing was written yet.
-        kept = await self._checkpoints.copy_past()
+        kept = await self._checkpoints.copy_history()
         logger.warning(
             "the leader sends its whole tree in place of the txns after %#x. The history until then is kept in %s,"
             " where `zkstore inspect` reads it",
@@ -401,19 +401,19 @@ class Observed:
     def _follow(self, effect: Follow) -> None:
         how = "observes" if self._takeover is None else "follows, without a vote,"
         logger.info("this server %s %s, which leads epoch %d; clients are served", how, self._leader, effect.epoch)
-        self._attempts.succeeded()
+        self._attempts.reset()
         self._in_sync_since_s = trio.current_time()
         if self._takeover is not None:
-            self._takeover.led(self._leader, effect.epoch)
+            self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
         self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
         self._record(Settle(effect.epoch if self._takeover is None else _NEVER_SETTLED))
-        self.role_metrics.serves(self._replica.now_ms, leads=False, votes=self._takeover is not None)
+        self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
 
     def _look(self, effect: Look) -> None:
-        self._attempts.tell(f"no clients are served until there is a leader: {effect.reason}")
-        self.role_metrics.looks(self._replica.now_ms)
+        self._attempts.info(f"no clients are served until there is a leader: {effect.reason}")
+        self.role_metrics.on_looking(self._replica.now_ms)
 
     def send(self, disk_tasks: Sequence[Task]) -> None:
         self._flush()

@@ -23,14 +23,14 @@ class RoleMetrics:
         self.looking_count = 1
         self.snapshots_sent = 0
 
-    def looks(self, now_ms: int) -> None:
+    def on_looking(self, now_ms: int) -> None:
         """Record that the server has lost its role and is looking for a leader."""
         self._leading_since_ms = None
         if self._looking_since_ms is None:
             self._looking_since_ms = now_ms
             self.looking_count += 1
 
-    def serves(self, now_ms: int, *, leads: bool, votes: bool = True) -> None:
+    def on_serving(self, now_ms: int, *, leads: bool, votes: bool = True) -> None:
         """Record that the server now leads, follows or observes."""
         if self._looking_since_ms is not None:
             looked_ms = now_ms - self._looking_since_ms

@@ -41,31 +41,31 @@ class Roster:
         self._on_lines_outdated = on_lines_outdated
         self._on_members = on_members
         self._memberships: tuple[Membership | None, ...] = ()
-        self._lines_apply = peer.wanted is not None
+        self._lines_apply = peer.local_members is not None
         self._line: Member | None = None  # The last line that this server had.
         self._is_member = True
         self._was_agreed = False  # Whether a committed configuration lists it, and not just its own server lines.
         if config.is_lost:
-            links.greeting.learn_line = self._learn_own_line
+            links.admission.learn_line = self._learn_own_line
 
-    def follow(self) -> None:
+    def refresh(self) -> None:
         """Dial the servers in the current configuration, and those in a pending one."""
-        peer, greeting = self._peer, self._links.greeting
+        peer, greeting = self._peer, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
             greeting.ensemble_id = peer.ensemble_id
-        peer.elders = self._links.elders
-        memberships = (peer.config, peer.pending_config, peer.wanted)
-        if memberships == self._memberships or peer.is_in_history:
+        peer.established_peers = self._links.elders
+        memberships = (peer.config, peer.pending_config, peer.local_members)
+        if memberships == self._memberships or peer.is_catching_up:
             return
         self._memberships = memberships
-        if self._lines_apply and peer.wanted is None:
+        if self._lines_apply and peer.local_members is None:
             self._lines_apply = False
             self._on_lines_outdated(self._config.membership.members_crc)
-        if peer.config.version and peer.wanted is None:
+        if peer.config.version and peer.local_members is None:
             self._on_members(self._for_own_files(peer.config))
         self._links.set_members(self._with_dialable_hosts(peer.addresses))
-        greeting.ensemble_version = peer.demanded_version
+        greeting.ensemble_version = peer.required_version
         greeting.lines = self._lines(*memberships)
         if self._config.server_id in peer.config.by_id:
             self._is_member, self._was_agreed = True, peer.config.version > 0
@@ -87,7 +87,7 @@ class Roster:
         """Record the address at which another server says that it reaches this one."""
         addresses = addresses_in(line)
         if addresses:
-            self._peer.found_at(addresses)
+            self._peer.set_own_addresses(addresses)
 
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
         """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""

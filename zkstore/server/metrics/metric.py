@@ -42,7 +42,7 @@ class Scrape:
         self.now_ms = replica.now_ms
         self.uptime_ms = replica.now_ms - view.started_ms
         self.leads = self.overview.mode in ("leader", "standalone")
-        self.observes_apache = replica.witness is not None
+        self.observes_apache = replica.apply_hook is not None
 
     @property
     def led(self) -> EnsembleFigures | None:
@@ -66,7 +66,7 @@ class Scrape:
         return self.requests.operation_counts()
 
     @cached_property
-    def broken(self) -> list[str]:
+    def crash_dumps(self) -> list[str]:
         """The names of the crash dumps in the data directory. Each name ends with the broken invariant."""
         return [path.name for path in self.config.data_dir.glob(f"{BROKEN_PREFIX}*")]
 
@@ -96,7 +96,7 @@ class Metric(NamedTuple):
     source: Source
     label: str = ""
     divisor: int = 1
-    otherwise: Source | None = None
+    fallback: Source | None = None
     place: int = 0
     percentiles: bool = False
     aliases: tuple[str, ...] = ()

@@ -75,8 +75,8 @@ def measured(server: Scrape, metrics: Iterable[Metric] = _ALL) -> Iterator[tuple
     """Yield each metric that currently has a value, with its values by label. Summaries are not copied."""
     for metric in metrics:
         values = _values(metric.source, server)
-        if values is None and metric.otherwise is not None:
-            values = _values(metric.otherwise, server)
+        if values is None and metric.fallback is not None:
+            values = _values(metric.fallback, server)
         if values is not None:
             yield metric, values
 

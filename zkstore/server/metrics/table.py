@@ -57,7 +57,7 @@ def _line(place: int, name: str, source: Source) -> Metric:
 
 
 def _notified(event_type: EventType) -> Source:
-    return lambda server: server.requests.watchers_told[event_type]
+    return lambda server: server.requests.watchers_notified[event_type]
 
 
 def _quota(field: str) -> Source:
@@ -72,10 +72,10 @@ def _proposed(which: Callable[[Summary, int], Value]) -> Source:
     """Return a source for one of this leader's proposal sizes, which is -1 before the first proposal."""
 
     def source(server: Scrape) -> Value | None:
-        groups = server.requests.group_bytes
+        groups = server.requests.segment_bytes
         if not server.leads:
             return None
-        return which(groups, server.requests.last_group_bytes) if groups.count else -1
+        return which(groups, server.requests.last_segment_bytes) if groups.count else -1
 
     return source
 
@@ -147,7 +147,7 @@ _OWN: Final = (
     Metric("zkstore_fsync_seconds", SUMMARY, "time to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, divisor=1000),
     Metric("zkstore_group_txns", SUMMARY, "txns per group commit",
-           lambda server: server.requests.groups),
+           lambda server: server.requests.segment_txns),
     Metric("zkstore_ensemble_version", GAUGE, "the protocol version between servers; see zkstore manual upgrade",
            lambda server: server.member.members.ensemble_version),
     Metric("zkstore_can_go_back", GAUGE, "1 if the ensemble can still be downgraded", _can_go_back),
@@ -162,9 +162,9 @@ _CONNECTIONS: Final = (
     Metric("global_sessions", GAUGE, "global sessions, which all servers know",
            lambda server: len(server.tree.sessions), place=28),
     Metric("local_sessions", GAUGE, "local sessions, which only this server knows",
-           lambda server: len(server.replica.local), place=29),
+           lambda server: len(server.replica.local_sessions), place=29),
     Metric("connection_request_count", COUNTER, "requests to open or resume a session",
-           lambda server: server.requests.connections_asked),
+           lambda server: server.requests.connection_requests),
     Metric("connection_revalidate_count", COUNTER, "requests to resume a session",
            lambda server: server.requests.connections_resumed),
     Metric("connection_rejected", COUNTER, "connections refused because there were too many",
@@ -177,7 +177,7 @@ _CONNECTIONS: Final = (
     Metric("connection_token_deficit", SUMMARY, "throttle tokens in use when a client asked for a session",
            lambda server: server.requests.token_deficits),
     Metric("open_file_descriptor_count", GAUGE, "open files and sockets",
-           lambda server: descriptors.open_count(), otherwise=zero, place=43),
+           lambda server: descriptors.open_count(), fallback=zero, place=43),
     Metric("max_file_descriptor_count", GAUGE, "limit on open files and sockets",
            lambda server: resource.getrlimit(resource.RLIMIT_NOFILE)[0], place=38),
     Metric("stale_sessions_expired", COUNTER, "sessions that expired",
@@ -187,17 +187,17 @@ _CONNECTIONS: Final = (
     Metric("auth_failed_count", GAUGE, "logins that failed, since the start or srst",
            lambda server: server.requests.auth_failures),
     Metric("non_mtls_remote_conn_count", GAUGE, "session requests from other machines without a client certificate",
-           lambda server: server.requests.uncertified_elsewhere),
+           lambda server: server.requests.non_mtls_remote),
     Metric("non_mtls_local_conn_count", GAUGE, "session requests from this machine without a client certificate",
-           lambda server: server.requests.uncertified_here),
+           lambda server: server.requests.non_mtls_local),
     Metric("unsuccessful_handshake", COUNTER, "failed TLS handshakes with clients",
            lambda server: server.traffic.failed_handshakes),
     Metric("ensemble_auth_success", COUNTER, "clients that named this ensemble (authProvider ensemble)",
-           lambda server: server.requests.names_right),
+           lambda server: server.requests.ensemble_auth_successes),
     Metric("ensemble_auth_fail", COUNTER, "clients that named another ensemble",
-           lambda server: server.requests.names_wrong),
+           lambda server: server.requests.ensemble_auth_failures),
     Metric("ensemble_auth_skip", COUNTER, "clients whose ensemble name was not checked",
-           lambda server: server.requests.names_skipped),
+           lambda server: server.requests.ensemble_auth_skips),
 )
 
 _REQUESTS: Final = (
@@ -240,14 +240,14 @@ _REQUESTS: Final = (
     Metric("write_per_namespace", SUMMARY, "estimated bytes written by this server's clients, by top-level znode",
            lambda server: server.traffic.written_bytes, label="key"),
     Metric("request_throttle_wait_count", COUNTER, "requests that had to wait (request_throttle_max_requests)",
-           lambda server: server.requests.requests_held, place=33),
+           lambda server: server.requests.requests_queued, place=33),
     Metric("throttled_ops", COUNTER, "requests refused because they had waited for too long",
            lambda server: server.requests.requests_throttled, place=34),
     Metric("stale_requests_dropped", COUNTER,
            "requests dropped because they waited longer than their session's timeout",
            lambda server: server.requests.requests_dropped, place=35),
     Metric("request_throttle_queue_time_ms", SUMMARY, "ms that throttled requests waited",
-           lambda server: server.requests.held_ms, percentiles=True),
+           lambda server: server.requests.throttle_wait_ms, percentiles=True),
     Metric("large_requests_rejected", COUNTER, "requests longer than jute.maxbuffer",
            lambda server: server.requests.large_requests),
     Metric("stale_requests", COUNTER, "same as stale_requests_dropped",
@@ -276,7 +276,7 @@ _REQUESTS: Final = (
     _operations("op_count_sync", Opcode.SYNC),
     _operations("op_count_who_am_i", Opcode.WHO_AM_I),
     Metric("op_count_create_session", COUNTER, "requests for a new session",
-           lambda server: server.requests.connections_asked - server.requests.connections_resumed),
+           lambda server: server.requests.connection_requests - server.requests.connections_resumed),
 )
 
 _TREE: Final = (
@@ -321,11 +321,11 @@ _DISK: Final = (
     Metric("restore_time", SUMMARY, "ms that a restore over HTTP took", lambda server: server.view.restore_ms),
     Metric("snapshottime", SUMMARY, "ms to write a checkpoint", lambda server: server.view.checkpoints_ms, place=49),
     Metric("sync_processor_batch_size", SUMMARY, "txns per group commit",
-           lambda server: server.requests.groups),
+           lambda server: server.requests.segment_txns),
     Metric("sync_processor_queue_size", SUMMARY, "same as sync_processor_batch_size",
-           lambda server: server.requests.groups),
+           lambda server: server.requests.segment_txns),
     Metric("sync_processor_queue_time_ms", SUMMARY, "ms from a group's first write until it was complete",
-           lambda server: server.requests.gathering_ms, percentiles=True),
+           lambda server: server.requests.batching_ms, percentiles=True),
     Metric("sync_processor_queue_flush_time_ms", SUMMARY, "same as fsynctime",
            lambda server: server.view.fsync_ms, percentiles=True),
     Metric("sync_processor_queue_and_flush_time_ms", SUMMARY, "same as propagation_latency",
@@ -379,20 +379,20 @@ _ENSEMBLE: Final = (
     Metric("uptime", GAUGE, "ms since the start", lambda server: server.uptime_ms, place=30),
     Metric("leader_uptime", GAUGE, "ms since this server became leader",
            lambda server: server.roles.leading_ms(server.now_ms) if server.roles else None,
-           otherwise=lambda server: server.uptime_ms if server.leads else None, place=57,
+           fallback=lambda server: server.uptime_ms if server.leads else None, place=57,
            aliases=("zookeeper_leaderuptime",)),
     Metric("learners", GAUGE, "followers and observers connected to this leader",
-           lambda server: server.led and len(server.led.learners), otherwise=_zero_if_leading, place=12),
+           lambda server: server.led and len(server.led.learners), fallback=_zero_if_leading, place=12),
     Metric("synced_followers", GAUGE, "followers in sync with this leader",
-           lambda server: server.led and server.led.synced_followers, otherwise=_zero_if_leading, place=13),
+           lambda server: server.led and server.led.synced_followers, fallback=_zero_if_leading, place=13),
     Metric("synced_non_voting_followers", GAUGE, "servers in sync that do not vote yet",
-           lambda server: server.led and server.led.synced_non_voting_followers, otherwise=_zero_if_leading, place=14),
+           lambda server: server.led and server.led.synced_non_voting_followers, fallback=_zero_if_leading, place=14),
     Metric("synced_observers", GAUGE, "observers in sync; 0 on a follower",
-           lambda server: server.led and server.led.synced_observers, otherwise=zero, place=15),
+           lambda server: server.led and server.led.synced_observers, fallback=zero, place=15),
     Metric("pending_syncs", GAUGE, "sync requests that are waiting for their reply",
-           lambda server: server.led and server.led.pending_syncs, otherwise=_zero_if_leading, place=16),
+           lambda server: server.led and server.led.pending_syncs, fallback=_zero_if_leading, place=16),
     Metric("election_time", SUMMARY, "ms that an election took",
-           lambda server: server.roles.election_ms if server.roles else None, otherwise=empty_summary, place=61),
+           lambda server: server.roles.election_ms if server.roles else None, fallback=empty_summary, place=61),
     Metric("unavailable_time", SUMMARY, "same as election_time", _elections),
     Metric("leader_unavailable_time", SUMMARY, "same as election_time", _elections),
     Metric("follower_sync_time", SUMMARY, "ms from the start of an election until this follower was in sync",
@@ -400,9 +400,9 @@ _ENSEMBLE: Final = (
     Metric("observer_sync_time", SUMMARY, "ms from the start of an election until this observer was in sync",
            _joins("observer")),
     Metric("looking_count", COUNTER, "elections that this server has entered",
-           lambda server: server.roles.looking_count if server.roles else None, otherwise=zero, place=55),
+           lambda server: server.roles.looking_count if server.roles else None, fallback=zero, place=55),
     Metric("snap_count", COUNTER, "snapshots sent to learners",
-           lambda server: server.roles.snapshots_sent if server.roles else None, otherwise=zero, place=56),
+           lambda server: server.roles.snapshots_sent if server.roles else None, fallback=zero, place=56),
     Metric("learner_proposal_received_count", COUNTER, "txns that this learner has received", _learned),
     Metric("learner_commit_received_count", COUNTER, "same as learner_proposal_received_count", _learned),
     Metric("revalidate_count", COUNTER, "sessions that this leader has confirmed for learners",
@@ -410,10 +410,10 @@ _ENSEMBLE: Final = (
     Metric("digest_mismatches_count", COUNTER,
            "times that this server's tree differed from the leader's, so that it stopped or, as an observer of "
            "Apache's servers, fetched the tree again",
-           lambda server: sum(name.endswith("-I15") for name in server.broken) + server.requests.digests_differing),
+           lambda server: sum(name.endswith("-I15") for name in server.crash_dumps) + server.requests.digests_differing),
     Metric("unrecoverable_error_count", COUNTER,
            "stops caused by a broken invariant: the broken-* entries in the data directory, at most three",
-           lambda server: len(server.broken)),
+           lambda server: len(server.crash_dumps)),
     *absent(COUNTER, "catching up from the log is not counted", "diff_count"),
     Metric("learner_handler_qp_size", SUMMARY, "always 0: use zkstore_learner_lag_txns",
            _empty_for_each_learner, label="key"),

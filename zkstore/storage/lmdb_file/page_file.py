@@ -117,8 +117,8 @@ class PageFile:
     def __init__(self, path: Path) -> None:
         self._cached_size_bytes = 0  # the cached length of the file
         self.path = path
-        self.troubles: list[str] = []
-        self.taken_back: WayBack | None = None
+        self.problems: list[str] = []
+        self.active_undo: WayBack | None = None
         lmdb_version.refuse_foreign(path)
         try:
             self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -157,12 +157,12 @@ class PageFile:
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
         is_needed = back is not None and heads[1 - back.page] == back.beside and heads[back.page] != back.head
-        self.taken_back = back if is_needed else None
-        if self.taken_back is not None:
-            heads[self.taken_back.page] = self.taken_back.head
+        self.active_undo = back if is_needed else None
+        if self.active_undo is not None:
+            heads[self.active_undo.page] = self.active_undo.head
         return [self._meta(number, head) for number, head in enumerate(heads)]
 
-    def way_back(self) -> WayBack:
+    def next_undo_record(self) -> WayBack:
         """Return the undo record for the next batch."""
         newest, heads = self.newest().number, self._heads()
         return WayBack(1 - newest, heads[1 - newest], heads[newest])
@@ -172,13 +172,13 @@ class PageFile:
         if not self.page_bytes:
             raise self.damage("the file is empty")
         metas = self.metas()
-        self.troubles = [str(meta) for meta in metas if isinstance(meta, DamageError)]
+        self.problems = [str(meta) for meta in metas if isinstance(meta, DamageError)]
         valid = [meta for meta in metas if isinstance(meta, Meta)]
         if not valid:
-            raise self.damage(f"neither of the two meta pages is valid ({'; '.join(self.troubles)})")
+            raise self.damage(f"neither of the two meta pages is valid ({'; '.join(self.problems)})")
         return max(valid)
 
-    def refuse_moved(self, txnid: int) -> None:
+    def check_not_overwritten(self, txnid: int) -> None:
         """Raise MovedOnError if a writer may have reused the pages of transaction `txnid`."""
         newest = self.newest().txnid
         if newest > txnid + 1:
@@ -217,13 +217,13 @@ class PageFile:
             raise self.page_damage(page.number, "a branch has fewer than two children")
         return keys, children
 
-    def place(self, page: TreePage, key: bytes) -> int:
+    def key_position(self, page: TreePage, key: bytes) -> int:
         """Return how many of the page's keys are less than or equal to `key`."""
         return bisect_right(page.offsets, key, key=lambda offset: _key_at(page.content, offset))
 
     def value(self, page: TreePage, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if this leaf does not have it."""
-        at = self.place(page, key)
+        at = self.key_position(page, key)
         if not at or _key_at(page.content, page.offsets[at - 1]) != key:
             return None
         return self.columns(page, at - 1, at)[1][0]

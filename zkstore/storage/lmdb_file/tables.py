@@ -67,9 +67,9 @@ class Table:
             try:
                 values = [self._get(key) for key in batch]
             except DamageError:
-                self._file.refuse_moved(self._meta.txnid)
+                self._file.check_not_overwritten(self._meta.txnid)
                 raise
-            self._file.refuse_moved(self._meta.txnid)
+            self._file.check_not_overwritten(self._meta.txnid)
             yield from values
 
     def floor(self, key: bytes) -> tuple[bytes, bytes] | None:
@@ -79,9 +79,9 @@ class Table:
         try:
             row = self._floor(self.root.page, key, self.root.depth)
         except DamageError:
-            self._file.refuse_moved(self._meta.txnid)
+            self._file.check_not_overwritten(self._meta.txnid)
             raise
-        self._file.refuse_moved(self._meta.txnid)
+        self._file.check_not_overwritten(self._meta.txnid)
         return row
 
     def slices(
@@ -105,9 +105,9 @@ class Table:
             try:
                 rows, is_done = walk.next_slice(count, stop)
             except DamageError:
-                self._file.refuse_moved(self._meta.txnid)
+                self._file.check_not_overwritten(self._meta.txnid)
                 raise
-            self._file.refuse_moved(self._meta.txnid)
+            self._file.check_not_overwritten(self._meta.txnid)
             if rows and rows[0][0] < start:
                 rows = [row for row in rows if row[0] >= start]
             if stop is not None and rows and rows[-1][0] >= stop:
@@ -143,7 +143,7 @@ class Table:
         file = self._file
         page = file.page(number)
         if page.is_leaf:
-            at = file.place(page, key)
+            at = file.key_position(page, key)
             return file.rows(page, at - 1)[0] if at else None
         if not 1 < depth <= DEPTH_MAX:
             raise file.page_damage(number, "it is at the wrong level of the tree")

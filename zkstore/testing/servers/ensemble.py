@@ -128,7 +128,7 @@ class Ensemble:
     def expire(self, session_id: int) -> None:
         """Expire a session as if it had timed out. Raises KeyError if there is no such session."""
         for server in self.servers.values():
-            if server.is_running and server.run(lambda service: session_id in service.replica.local):
+            if server.is_running and server.run(lambda service: session_id in service.replica.local_sessions):
                 server.expire(session_id)
                 return
         self.leader().expire(session_id)

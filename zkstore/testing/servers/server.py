@@ -160,7 +160,7 @@ class Server:
     @property
     def mode(self) -> str:
         """The server's role: standalone, leader, follower, observer or looking."""
-        return self.run(lambda service: service.company.others.mode)
+        return self.run(lambda service: service.cluster.peers.mode)
 
     @property
     def is_serving(self) -> bool:
@@ -359,10 +359,10 @@ class _ServerThread:
 def _expire(service: Service, session_id: int) -> None:
     replica = service.replica
     role = replica.role
-    if session_id in replica.local:
-        replica.local.forget(session_id)
-        if session_id in replica.attached:
-            replica.attached[session_id].end("the session expired")
+    if session_id in replica.local_sessions:
+        replica.local_sessions.remove(session_id)
+        if session_id in replica.by_session:
+            replica.by_session[session_id].end("the session expired")
     elif isinstance(role, Leading) and session_id in replica.tree.sessions:
         role.close_session(session_id)
     else:
@@ -372,7 +372,7 @@ def _expire(service: Service, session_id: int) -> None:
 
 
 def _disconnect(service: Service, session_id: int | None) -> None:
-    attached = service.replica.attached
+    attached = service.replica.by_session
     if session_id is not None and session_id not in attached:
         raise KeyError(f"session {hex_text(session_id)} is not connected to this server")
     for conversation in list(attached.values()) if session_id is None else [attached[session_id]]:
@@ -381,8 +381,8 @@ def _disconnect(service: Service, session_id: int | None) -> None:
 
 
 def _shun(service: Service, server_ids: Sequence[int]) -> None:
-    assert isinstance(service.company.others, Neighbours), "a standalone server has no peers to block"
-    service.company.others.links.shun(server_ids)
+    assert isinstance(service.cluster.peers, Neighbours), "a standalone server has no peers to block"
+    service.cluster.peers.links.shun(server_ids)
 
 
 def _text(value: object) -> str:

@@ -66,7 +66,7 @@ class Discovery:
             enrolments = self._enrolments()
             self._needed = set(enrolments)
             what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "a new epoch begins"
-            core.note(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
+            core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
         self.epoch = max([core.promised_epoch, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
             core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
@@ -79,7 +79,7 @@ class Discovery:
         newest_id = max(((epoch, ensemble_id) for epoch, ensemble_id in known if ensemble_id), default=(0, b""))[1]
         self._ensemble_id = newest_id or core.settings.fresh_ensemble_id
         if self._ensemble_id != core.ensemble_id:
-            core.belong(self._ensemble_id)
+            core.set_ensemble_id(self._ensemble_id)
         core.promise(self.epoch)
 
     def tick(self) -> None:
@@ -100,7 +100,7 @@ class Discovery:
         if core.voters <= enrolments.keys() and LOST not in known:
             return EVERYBODY
         has_waited = core.now_ms - self._since_ms >= core.settings.founding_ms
-        if known == {FRESH} and has_waited and not core.elders and core.has_quorum(set(enrolments)):
+        if known == {FRESH} and has_waited and not core.established_peers and core.has_quorum(set(enrolments)):
             return FOUNDING
         return None
 
@@ -119,12 +119,12 @@ class Discovery:
         Servers that have just left are included, because their timeout expires at about the same time as ours.
         """
         took_part = {**self._took_part, **self._enrolments()}
-        if set(took_part.values()) == {FRESH} and self._core.elders:
-            ids = ", ".join(map(str, sorted(self._core.elders)))
+        if set(took_part.values()) == {FRESH} and self._core.established_peers:
+            ids = ", ".join(map(str, sorted(self._core.established_peers)))
             return f"no new ensemble begins, because servers {ids} already have one; they have to add this server"
         return enrolment.why_not(took_part)
 
-    def objection(self, join: Join) -> str | None:
+    def refusal_reason(self, join: Join) -> str | None:
         """Return why a server cannot follow this leader in any epoch, or None if it can."""
         core = self._core
         spoken = core.settings.ability.versions
@@ -145,7 +145,7 @@ class Discovery:
         """Whether this server's own promise counts."""
         return self._core.is_enrolled or self.kind != QUORUM
 
-    def ask(self, handle: Handle) -> str | None:
+    def send_new_epoch(self, handle: Handle) -> str | None:
         """Send NewEpoch to a learner, if the epoch is on our disk and the learner's promise allows it.
 
         Return the reason to close the link, or None.
@@ -172,7 +172,7 @@ class Discovery:
             self._acks.add(self._core.server_id)
         for handle in list(self._handles.values()):
             if handle.stage == JOINED:
-                self.ask(handle)
+                self.send_new_epoch(handle)
         self._count()
 
     def resume(self) -> None:
@@ -192,7 +192,7 @@ class Discovery:
         # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
         if ack.adopted_epoch >= 0 and handle.has_vote:
             is_ahead = (ack.adopted_epoch, ack.last_zxid) > (core.adopted_epoch, core.end[0])
-            if core.weighs(handle.server_id) and is_ahead:
+            if core.has_weight(handle.server_id) and is_ahead:
                 core.leave(
                     f"server {handle.server_id} has a more recent history: epoch {ack.adopted_epoch}, zxid"
                     f" {ack.last_zxid:#x}; this server has epoch {core.adopted_epoch}, zxid {core.end[0]:#x}"

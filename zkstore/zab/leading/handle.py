@@ -137,7 +137,7 @@ class Handle:
         self.unacked_bytes += size
         self.unacked_since_ms.append(now_ms)
 
-    def forget_unacked(self) -> None:
+    def clear_unacked(self) -> None:
         """Clear the send window, because its segments will be sent again."""
         self.unacked.clear()
         self.unacked_bytes = 0

@@ -110,8 +110,8 @@ class Leader:
     Attributes:
         phase: One of the phases above.
         broadcast: The proposals in flight.
-        is_alone: Whether the server is standalone.
-        only_reads: Whether the server is the only voter and has no disk space to record the epoch. Clients can
+        is_standalone: Whether the server is standalone.
+        is_read_only: Whether the server is the only voter and has no disk space to record the epoch. Clients can
             read, but nothing can be proposed until `disk_ok`.
     """
 
@@ -119,7 +119,7 @@ class Leader:
         self.core = core
         self.phase = DISCOVERING
         self.broadcast = Broadcast(core)
-        self.is_alone = self.only_reads = self._is_epoch_asked = False
+        self.is_standalone = self.is_read_only = self._is_epoch_asked = False
         self._handles: dict[int, Handle] = {}
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
@@ -132,7 +132,7 @@ class Leader:
         """Wait for learners, or proceed at once if this server is a quorum by itself."""
         self._discovery.gather()
 
-    def begin_alone(self, epoch: int) -> None:
+    def begin_standalone(self, epoch: int) -> None:
         """Start leading as a standalone server.
 
         The epoch is persisted just before its first write, so that serving reads needs no disk space. Epoch 0 is for
@@ -141,7 +141,7 @@ class Leader:
         if epoch > limits.EPOCH_MAX:
             self.core.stop("I2", self.core.end[0], f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
-        self.is_alone = True
+        self.is_standalone = True
         self._discovery.epoch = epoch
         self.phase = ACTIVE
         self._establish()
@@ -149,10 +149,10 @@ class Leader:
     def _establish(self) -> None:
         """Commit the initial history and start leading the epoch."""
         core = self.core
-        if self.only_reads:
-            self.only_reads = False
+        if self.is_read_only:
+            self.is_read_only = False
             return
-        if not core.is_enrolled and not self.is_alone:
+        if not core.is_enrolled and not self.is_standalone:
             # The quorum that adopted the epoch either excludes this server or consists of all participants.
             core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
@@ -167,12 +167,12 @@ class Leader:
     @property
     def is_established(self) -> bool:
         """Whether this server has established its epoch."""
-        return self.phase == ACTIVE or self.only_reads
+        return self.phase == ACTIVE or self.is_read_only
 
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called."""
-        return None if self.is_alone else self._heartbeats.due_ms
+        return None if self.is_standalone else self._heartbeats.due_ms
 
     # --- links ------------------------------------------------------------------------------------
 
@@ -184,19 +184,19 @@ class Leader:
             return
         self._handles[link] = Handle(link, self.core.now_ms)
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
         handle = self._handles.pop(link, None)
         if handle is not None and handle.has_vote:
-            self._heartbeats.lost(handle.server_id)
+            self._heartbeats.link_lost(handle.server_id)
 
     def _drop(self, handle: Handle, reason: str) -> None:
-        self.broke(handle.link)
-        self.core.hang_up(handle.link, reason)
+        self.on_link_broken(handle.link)
+        self.core.close_link(handle.link, reason)
 
     def _refuse(self, link: int, reason: str) -> None:
         self.core.send(link, Refusal(REFUSAL, reason))
-        self.core.hang_up(link, reason)
+        self.core.close_link(link, reason)
 
     def end(self, reason: str) -> None:
         """End the role, and send every learner the reason."""
@@ -211,7 +211,7 @@ class Leader:
             return  # The learner sent this before it saw the link close.
         handle.heard_ms = self.core.now_ms
         if handle.has_vote:
-            self._heartbeats.heard(handle.server_id)
+            self._heartbeats.mark_alive(handle.server_id)
         problem = self._dispatch(handle, message) if handle.expects(message) else self._unexpected(handle, message)
         if problem is not None and link in self._handles:
             self._drop(handle, problem)
@@ -241,14 +241,14 @@ class Leader:
 
     def _unexpected(self, handle: Handle, message: LinkMessage) -> str:
         reason = f"server {handle.server_id} sent {message!r:.120}, which is unexpected at stage {handle.stage}"
-        self.core.note(reason)
+        self.core.log(reason)
         return reason
 
     # --- synchronising learners -------------------------------------------------------------------
 
     def _joined(self, handle: Handle, join: Join) -> str | None:
         core = self.core
-        reason = self._discovery.objection(join)
+        reason = self._discovery.refusal_reason(join)
         if reason is not None:
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
@@ -256,7 +256,7 @@ class Leader:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
         if handle.has_vote:
-            self._heartbeats.heard(join.server_id)
+            self._heartbeats.mark_alive(join.server_id)
         elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
             core.leave(f"server {join.server_id} has come back without a vote, and this epoch needs its vote")
             return None
@@ -265,7 +265,7 @@ class Leader:
         if self._discovery.phase == GATHERING:
             self._discovery.gather()
             return None
-        return self._discovery.ask(handle)
+        return self._discovery.send_new_epoch(handle)
 
     def _own_adopted(self) -> None:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
@@ -332,7 +332,7 @@ class Leader:
         committed = min(self.core.known_committed, handle.committed_limit)
         handle.told_committed = max(handle.told_committed, committed)
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed))
-        self.core.note(f"server {handle.server_id} is in sync")
+        self.core.log(f"server {handle.server_id} is in sync")
         self._enrol(handle)
 
     def _enrol(self, handle: Handle) -> None:
@@ -342,7 +342,7 @@ class Leader:
             return
         if core.known_committed > handle.enrol_above:
             handle.is_enrolled = handle.has_vote = True
-            self._heartbeats.heard(handle.server_id)
+            self._heartbeats.mark_alive(handle.server_id)
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
         elif core.end[0] <= handle.enrol_above:
@@ -363,7 +363,7 @@ class Leader:
     def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
         """Log a segment, and send it to every voter that has been sent all earlier ones."""
         assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
-        if self.is_alone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
+        if self.is_standalone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
             self._is_epoch_asked = True
             self.core.adopt(self.epoch)
         self.broadcast.propose(segment, new_config)
@@ -376,7 +376,7 @@ class Leader:
         for handle in list(self._handles.values()):
             self._feed(handle)
 
-    def takes_back(self, reason: str) -> bool:
+    def discard_in_flight(self, reason: str) -> bool:
         """Try to keep leading after the in-flight segments were lost, and return whether that is possible.
 
         Reusing their zxids is safe only if this server is the only voter and no learner has seen them. Learners are
@@ -388,7 +388,7 @@ class Leader:
             self._serve_read_only()
             return True
         is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end[0]
-        if not self.is_alone and not (decides and is_unseen and not self._handover.is_in_progress):
+        if not self.is_standalone and not (decides and is_unseen and not self._handover.is_in_progress):
             return False
         self._is_epoch_asked = False
         self.broadcast.clear()
@@ -400,13 +400,13 @@ class Leader:
 
         No other server can lead, so the reads are current. Learners must wait until the epoch is persisted.
         """
-        if not self.only_reads:
+        if not self.is_read_only:
             self._establish()
-            self.only_reads = True
+            self.is_read_only = True
 
     def disk_ok(self) -> None:
         """Resume, now that the disk accepts writes again."""
-        if self.only_reads:
+        if self.is_read_only:
             self._discovery.resume()
 
     def _feed(self, handle: Handle) -> None:
@@ -453,7 +453,7 @@ class Leader:
     def _hand_over_if_not_voter(self) -> None:
         """Hand over leadership if this server is not a voter in the committed configuration."""
         core = self.core
-        if core.pending is None and core.server_id not in core.config.voters and not self.is_alone:
+        if core.pending is None and core.server_id not in core.config.voters and not self.is_standalone:
             self.hand_over()
 
     # --- timers and liveness ----------------------------------------------------------------------
@@ -461,14 +461,14 @@ class Leader:
     def tick(self) -> None:
         """Send heartbeats and check the timeouts."""
         core = self.core
-        if self.is_alone:
+        if self.is_standalone:
             self._check_counter()
             return
         if core.now_ms >= self._heartbeats.due_ms:
             self._heartbeats.ping()
         self._drop_silent()
         if self.phase == DISCOVERING:
-            if not self.only_reads:
+            if not self.is_read_only:
                 self._discovery.tick()
             return
         alive = self._heartbeats.alive()
@@ -502,10 +502,10 @@ class Leader:
                 self._drop(handle, f"server {handle.server_id} was silent for {core.settings.sync_ms} ms")
 
     def _ponged(self, handle: Handle, pong: Pong) -> str | None:
-        if not self._heartbeats.takes(pong.probe):
+        if not self._heartbeats.was_sent(pong.probe):
             return self._unexpected(handle, pong)
         if handle.has_adopted and handle.has_vote:
-            self._heartbeats.echoed(handle.server_id, pong.probe)
+            self._heartbeats.record_pong(handle.server_id, pong.probe)
         if handle.is_up_to_date:
             self.core.effects.append(Relay(handle.link, handle.server_id, pong))
         return None
@@ -528,6 +528,6 @@ class Leader:
         if link in self._handles:
             self.core.send(link, message)
 
-    def handles(self) -> list[Handle]:
+    def handlers(self) -> list[Handle]:
         """Return the handlers of the learners that have joined."""
         return [handle for handle in self._handles.values() if handle.join is not None]

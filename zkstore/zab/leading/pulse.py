@@ -31,11 +31,11 @@ class Pulse:
 
     # --- liveness ---------------------------------------------------------------------------------
 
-    def heard(self, server_id: int) -> None:
+    def mark_alive(self, server_id: int) -> None:
         """Record that a message has arrived from the server."""
         self._heard_ms[server_id] = self._core.now_ms
 
-    def lost(self, server_id: int) -> None:
+    def link_lost(self, server_id: int) -> None:
         """Record that the server's link broke. It counts as alive for one more tick, because it may be reconnecting."""
         settings = self._core.settings
         still_ms = self._core.now_ms - settings.sync_ms + settings.tick_ms
@@ -63,11 +63,11 @@ class Pulse:
                 handle.told_committed = max(handle.told_committed, committed)
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
-    def takes(self, probe: int) -> bool:
+    def was_sent(self, probe: int) -> bool:
         """Return whether a Ping with this number has been sent."""
         return probe <= self._probe
 
-    def echoed(self, server_id: int, probe: int) -> None:
+    def record_pong(self, server_id: int, probe: int) -> None:
         """Record a Pong from a learner that has adopted the epoch, and confirm the tickets that now have a quorum."""
         self._echoes[server_id] = max(self._echoes.get(server_id, 0), probe)
         core = self._core

@@ -90,7 +90,7 @@ class Synchronisation:
         elif own_end == point:
             handle.stage = FEEDING
             handle.sent = point
-            handle.forget_unacked()
+            handle.clear_unacked()
             handle.ack(zxid, core.now_ms)
             return self.feed(handle)
         elif own_end[0] == zxid:
@@ -98,7 +98,7 @@ class Synchronisation:
                 f"the log of server {handle.server_id} and that of its leader {core.server_id} differ at zxid {zxid:#x}"
                 f" (CRC {crc:#x} and {own_end[1]:#x}): find out which is right, then empty the other's data directory"
             )
-            core.note(reason)
+            core.log(reason)
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
         else:

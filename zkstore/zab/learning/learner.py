@@ -135,7 +135,7 @@ class Learner:
             return
         self.stage = JOINING
         self._heard_ms = core.now_ms
-        version, wish = core.config.version, core.wish
+        version, wish = core.config.version, core.local_members_crc
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
         join = Join(
@@ -143,7 +143,7 @@ class Learner:
         )
         core.send(link, join)
 
-    def broke(self, link: int) -> None:
+    def on_link_broken(self, link: int) -> None:
         """Handle a broken link. A failed dial is retried for a while, because the leader may still be starting."""
         if link != self.link:
             return
@@ -157,18 +157,18 @@ class Learner:
     def _hang_up(self, reason: str) -> None:
         """End the link and the role."""
         if self.link is not None:
-            self.core.hang_up(self.link, reason)
+            self.core.close_link(self.link, reason)
             self.link = None
         self.core.leave(reason)
 
     def end(self) -> None:
         """End the role and its link."""
         if self.link is not None:
-            self.core.hang_up(self.link, "this server has stopped following")
+            self.core.close_link(self.link, "this server has stopped following")
             self.link = None
 
     @property
-    def is_in_history(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
 
@@ -204,10 +204,10 @@ class Learner:
         self._heard_ms = self.core.now_ms
         problem = self._dispatch(message)
         if problem is not None:
-            self.core.note(problem)
+            self.core.log(problem)
             self._hang_up(problem)
 
-    def brought(self, link: int, slices: RowSlices) -> None:
+    def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
         if link == self.link and self.stage == RECEIVING:
             self.core.install_all(slices)
@@ -235,7 +235,7 @@ class Learner:
             case Enrol() if self.stage == SERVING and message.epoch == self.epoch:
                 if not core.is_enrolled:
                     if core.is_voter(core.server_id):
-                        core.note(f"this server has a vote from now on: server {self.leader} has synchronised it")
+                        core.log(f"this server has a vote from now on: server {self.leader} has synchronised it")
                     core.adopt(self.epoch, enrols=True)
                 return None
             case Revalidated() | Synced() if self.is_established:
@@ -267,7 +267,7 @@ class Learner:
         if problem is not None:
             return problem
         if core.ensemble_id != message.ensemble_id:
-            core.belong(message.ensemble_id)
+            core.set_ensemble_id(message.ensemble_id)
         self.epoch = message.epoch
         self.stage = PROMISING
         if message.epoch > core.promised_epoch:
@@ -292,7 +292,7 @@ class Learner:
         point = objections.point_of_cut(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = CUTTING
-            core.cut(point)
+            core.truncate(point)
         return None
 
     def _snapshot(self, message: SnapshotBegin | SnapshotRows | SnapshotEnd) -> str | None:

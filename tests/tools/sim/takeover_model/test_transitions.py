@@ -83,8 +83,8 @@ def test_a_state_is_the_same_whichever_way_it_came_about() -> None:
     places = [(f"old{number}", 3888) for number in range(20)]
     one, other = Succession(), Succession()
     for place, opposite in zip(places, reversed(places), strict=True):
-        one.answered(place)
-        other.answered(opposite)
+        one.accepted(place)
+        other.accepted(opposite)
     assert frozen_logic.freeze(one) == frozen_logic.freeze(other)
 
 
