@@ -14,11 +14,11 @@ from tests.quick.play import Play
 from zkstore import quick
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.paths import ROOT
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 
-SHARED = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Proposal, Conversation
+SHARED = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Proposal, ClientConnection
 
 
 def play_and_count(counts: array[int]) -> None:

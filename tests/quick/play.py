@@ -17,12 +17,12 @@ from zkstore.model import apply, record
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.role import Alone
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.replica.waiting import ConversationState, Lookup
+from zkstore.replica.waiting import ConnectionState, Lookup
 from zkstore.wire import jute
 from zkstore.wire.history import HISTORY
 from zkstore.wire.messages import Forwards, LinkMessage
@@ -95,7 +95,7 @@ class Guest:
     """A client, and the bytes that are on their way from it."""
 
     replica: Replica
-    conversation: Conversation
+    conversation: ClientConnection
     unsent: bytes = b""
     frames: Frames = field(default_factory=Frames)
 
@@ -153,7 +153,7 @@ class Play:
 
     def _connect(self, replica: Replica | None = None) -> None:
         random = self._random
-        self.guests = [guest for guest in self.guests if guest.conversation.state is not ConversationState.ENDED][-5:]
+        self.guests = [guest for guest in self.guests if guest.conversation.state is not ConnectionState.ENDED][-5:]
         session_id = random.choice(self.guests).conversation.session_id if self.guests and self._is_odd() else 0
         replica = replica or random.choice(self.replicas)
         conversation = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))

@@ -19,7 +19,7 @@ from tests.quick import leaks
 from tests.quick.play import Frames, Play
 from tests.trials import trials
 from zkstore.model.tree import sum_up
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 
@@ -135,7 +135,7 @@ def test_a_class_without_the_slots_or_an_unknown_name_binds_nothing(passes: Pass
         with pytest.raises(TypeError):
             passes.bind(**names, ROOT=None)
     play = busy_play()
-    conversation: Conversation = play.guests[0].conversation
+    conversation: ClientConnection = play.guests[0].conversation
     play.leader.receive(conversation, Frames().create(b"/new"))
     play.finish()
     assert b"/new" in play.leader.tree.children[b"/"]

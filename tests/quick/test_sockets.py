@@ -15,7 +15,7 @@ from tests.net.conftest import World
 from tests.trials import trials
 from tools.harness.raw_client import create, get_data, greeting, set_data
 from zkstore import limits, quick
-from zkstore.net.connection import Connection, PortSettings
+from zkstore.net.connection import ClientSocket, PortSettings
 
 if TYPE_CHECKING:
     from zkstore.quick._passes import Passes
@@ -24,7 +24,7 @@ IN, OUT = 1, 4
 
 
 @contextmanager
-def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[Connection]]]:
+def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[ClientSocket]]]:
     """Clients that have their sessions, and the port's ends, whose buffers are small."""
     with closing(World(PortSettings(connections_per_address_max=0))) as world, ExitStack() as stack:
         clients = []
@@ -115,7 +115,7 @@ def test_a_reset_just_before_the_receive_is_reported_and_not_taken_for_an_end_of
     with port_with(1) as (world, [client], [connection]):
         connection.socket.send(b"unread")
         client.close()
-        errors: list[tuple[Connection, type[OSError]]] = []
+        errors: list[tuple[ClientSocket, type[OSError]]] = []
         events = [(connection.socket.fileno(), IN)]
         got = passes.receive_all(events, world.port.connections, lambda each, error: errors.append((each, type(error))))
         assert (got, errors) == (({}, []), [(connection, ConnectionResetError)])

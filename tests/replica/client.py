@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
-from zkstore.replica.conversation import Conversation
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.conversation import ClientConnection
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import jute
 from zkstore.wire.jute import AclList, Reader
 from zkstore.wire.multi import MultiRequest, MultiResponse, Op, Result
@@ -227,7 +227,7 @@ class Client(Verbs[Answer]):
 
     def __init__(self, world: World, host: str, port: int) -> None:
         self.world = world
-        self.conversation: Conversation = world.replica.open_connection((host, port))
+        self.conversation: ClientConnection = world.replica.open_connection((host, port))
         self.send = Sending(self)
         self.session_id = 0
         self.password = bytes(16)
@@ -266,7 +266,7 @@ class Client(Verbs[Answer]):
 
     @property
     def is_ended(self) -> bool:
-        return self.conversation.state == ConversationState.ENDED
+        return self.conversation.state == ConnectionState.ENDED
 
     # --- the handshake ----------------------------------------------------------------------------
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.leading.leader import Leading
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
@@ -32,11 +32,11 @@ def replica() -> Replica:
 
 
 @pytest.fixture
-def conversation(replica: Replica) -> Conversation:
+def conversation(replica: Replica) -> ClientConnection:
     return replica.open_connection(("127.0.0.1", 4000))
 
 
-def exchange(replica: Replica, conversation: Conversation, request: str) -> str:
+def exchange(replica: Replica, conversation: ClientConnection, request: str) -> str:
     """The answer to some bytes, once the disk has finished; both as hex without blanks."""
     replica.receive(conversation, bytes.fromhex(request))
     leading = replica.role
@@ -53,7 +53,7 @@ def plain(text: str) -> str:
     return text.replace(" ", "")
 
 
-def test_a_session_goes_as_recorded(replica: Replica, conversation: Conversation) -> None:
+def test_a_session_goes_as_recorded(replica: Replica, conversation: ClientConnection) -> None:
     for request, answer in (
         (CONNECT, CONNECTED),
         ("0000000f 00000001 00000003 00000002 2f61 01", "00000010 00000001 0000000000000001 ffffff9b"),
@@ -75,11 +75,11 @@ def test_a_session_goes_as_recorded(replica: Replica, conversation: Conversation
         assert exchange(replica, conversation, request) == plain(answer)
 
 
-def test_an_unknown_session_is_refused_as_recorded(replica: Replica, conversation: Conversation) -> None:
+def test_an_unknown_session_is_refused_as_recorded(replica: Replica, conversation: ClientConnection) -> None:
     request = CONNECT.replace("00007530 0000000000000000", "00007530 0000000000000007")
     assert exchange(replica, conversation, request) == plain(REFUSED)
 
 
-def test_an_old_client_gets_no_read_only_byte(replica: Replica, conversation: Conversation) -> None:
+def test_an_old_client_gets_no_read_only_byte(replica: Replica, conversation: ClientConnection) -> None:
     request = plain(CONNECT).replace("0000002d", "0000002c")[:-2]
     assert exchange(replica, conversation, request) == plain(CONNECTED).replace("00000025", "00000024")[:-2]

@@ -9,7 +9,7 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.late_counts import LONG_BYTES
 from zkstore.model.stat import STAT_BYTES
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_PING, Opcode
 from zkstore.wire.records import AuthPacket
@@ -321,7 +321,7 @@ def test_the_largest_frame_may_be_set(make_world: type[World]) -> None:
 def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> None:
     client.send.close()
     client.send.create(b"/never")
-    assert client.conversation.state == ConversationState.CLOSING
+    assert client.conversation.state == ConnectionState.CLOSING
     client.world.run_disk()
     (answer,) = client.answers()
     assert (answer.zxid, answer.code, answer.body) == (2, 0, b"")

@@ -12,11 +12,11 @@ from typing import Any, Final
 
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.sasl import SaslSettings
 from zkstore.replica.settings import ReplicaSettings, RequestLimits
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.testing import environment
 from zkstore.wire import jute, segment
 from zkstore.wire.opcodes import XID_NOTIFICATION, Opcode
@@ -162,7 +162,7 @@ class FuzzedClient:
         password: of its session.
     """
 
-    def __init__(self, world: FuzzWorld, conversation: Conversation) -> None:
+    def __init__(self, world: FuzzWorld, conversation: ClientConnection) -> None:
         self.conversation = conversation
         self.output = b""
         self.password = bytes(16)
@@ -189,9 +189,7 @@ class FuzzedClient:
             self._may_be_cut = True
 
     def _feed(self, data: bytes) -> None:
-        while (
-            self._world.replica.is_blocked(self.conversation) and self.conversation.state == ConversationState.SERVING
-        ):
+        while self._world.replica.is_blocked(self.conversation) and self.conversation.state == ConnectionState.SERVING:
             if not self._world.run_disk(1) and not self.read():
                 break
         self._world.replica.receive(self.conversation, data)
@@ -207,7 +205,7 @@ class FuzzedClient:
         if (
             conversation.paused
             and not replica.is_blocked(conversation)
-            and conversation.state == ConversationState.SERVING
+            and conversation.state == ConnectionState.SERVING
         ):
             replica.receive(conversation, b"")
             return True
@@ -220,7 +218,7 @@ class FuzzedClient:
     def check(self) -> None:
         """All due answers came, in order; or the conversation has ended, and what came until then is right."""
         conversation = self.conversation
-        is_over = conversation.state in (ConversationState.ENDED, ConversationState.CLOSING)
+        is_over = conversation.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
         assert is_over or not conversation.waiting, f"{conversation!r} waits for ever"
         if self._may_be_cut:
             return
@@ -244,6 +242,6 @@ class FuzzedClient:
             at = stop
 
 
-def _trace_mask(asking: Conversation, rest: bytes) -> bytes | None:
+def _trace_mask(asking: ClientConnection, rest: bytes) -> bytes | None:
     """The one word that has an argument, eight bytes of it."""
     return b"mask" if len(rest) >= 8 else None

@@ -20,7 +20,7 @@ from zkstore.configuration.config import Config
 from zkstore.errors import ProtocolError
 from zkstore.model.escaping import on_a_line
 from zkstore.model.integers import hex_text
-from zkstore.replica.conversation import Conversation, Word
+from zkstore.replica.conversation import ClientConnection, Word
 from zkstore.server.figures import ConnectionFigures, EnsembleFigures, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
@@ -74,7 +74,7 @@ def words_of(config: Config, view: ServerView) -> Mapping[bytes, Word]:
     words = FourLetterWords(view, config.four_letter_words)
     failed: set[bytes] = set()
 
-    def answer(word: bytes, _: Conversation, following: bytes) -> bytes | None:
+    def answer(word: bytes, _: ClientConnection, following: bytes) -> bytes | None:
         """Run a word, and turn any failure into a ProtocolError, which closes the connection."""
         try:
             return words.run(word, following)

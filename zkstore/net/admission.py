@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkstore.net import tcp_state
-from zkstore.net.connection import Connection, PortSettings
+from zkstore.net.connection import ClientSocket, PortSettings
 
 _SCAN_INTERVAL_MS: Final = 100
 """The minimum time between scans. A scan of thousands of connections takes milliseconds, and refused clients may retry
@@ -29,25 +29,25 @@ immediately.
 class _Address:
     """The connections from one address. `next_scan_ms` delays the next scan after one that found no dead client."""
 
-    connections: set[Connection] = field(default_factory=set)
+    connections: set[ClientSocket] = field(default_factory=set)
     next_scan_ms: int = 0
 
 
 class Admission:
     """Counts one port's connections by address. `drop` closes a connection and logs the given reason."""
 
-    def __init__(self, settings: PortSettings, drop: Callable[[Connection, str], None]) -> None:
+    def __init__(self, settings: PortSettings, drop: Callable[[ClientSocket, str], None]) -> None:
         self._settings = settings
         self._drop = drop
         self._count = 0
         self._by_host: dict[str, _Address] = {}
 
-    def add(self, connection: Connection) -> None:
+    def add(self, connection: ClientSocket) -> None:
         """Count a newly opened connection."""
         self._count += 1
         self._by_host.setdefault(connection.conversation.peer[0], _Address()).connections.add(connection)
 
-    def remove(self, connection: Connection) -> None:
+    def remove(self, connection: ClientSocket) -> None:
         """Stop counting a closed connection."""
         self._count -= 1
         host = connection.conversation.peer[0]
@@ -81,7 +81,7 @@ class Admission:
         return None
 
 
-def _find_dead(address: _Address, now_ms: int) -> Connection | None:
+def _find_dead(address: _Address, now_ms: int) -> ClientSocket | None:
     """Return the dead connection that has been idle the longest.
 
     If no connection is known to be dead, enable keepalive probes and return None.
@@ -97,7 +97,7 @@ def _find_dead(address: _Address, now_ms: int) -> Connection | None:
     return None
 
 
-def _dead_for_ms(connection: Connection) -> int:
+def _dead_for_ms(connection: ClientSocket) -> int:
     """Return how long a dead connection has been idle (at least 1), or 0 if it may still be alive."""
     silence_ms = tcp_state.silence_ms(connection.socket)
     is_silent = silence_ms > connection.conversation.timeout_ms * 2 // 3 > 0

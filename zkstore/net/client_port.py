@@ -38,16 +38,16 @@ from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.admission import Admission
 from zkstore.net.client_tls import ClientTls
-from zkstore.net.connection import Connection, PortSettings
+from zkstore.net.connection import ClientSocket, PortSettings
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.log_throttle import Repetition
 from zkstore.net.tls_channel import HELLO
 from zkstore.net.traffic import Traffic
 from zkstore.replica.clients.identification import identify, recognise
 from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.replica import Replica
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 
 if TYPE_CHECKING:
     from zkstore.net.certificates import Certificates
@@ -68,12 +68,12 @@ _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client th
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
-_SERVING: Final = ConversationState.SERVING
-_ENDED: Final = ConversationState.ENDED
+_SERVING: Final = ConnectionState.SERVING
+_ENDED: Final = ConnectionState.ENDED
 _IN: Final = system.READABLE
 _OUT: Final = system.WRITABLE
 
-quick.bind(Connection=Connection, RECEIVE_BYTES=limits.RECEIVE_BYTES)
+quick.bind(ClientSocket=ClientSocket, RECEIVE_BYTES=limits.RECEIVE_BYTES)
 
 
 class ClientPort:
@@ -98,7 +98,7 @@ class ClientPort:
         before_wait: Callable[[], float],
         certificates: Certificates | None = None,
     ) -> None:
-        self.connections: dict[int, Connection] = {}
+        self.connections: dict[int, ClientSocket] = {}
         self._replica = replica
         self._receive_all = self._receive_plain if replica.extension is None else replica.extension.receive_all
         self._send_all = self._send_plain if replica.extension is None else replica.extension.send_all
@@ -115,7 +115,7 @@ class ClientPort:
         )
         self._acceptor.listen_on(listeners)
         self._sources: dict[int, Callable[[], None]] = {}
-        self._by_conversation: dict[Conversation, Connection] = {}
+        self._by_conversation: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._next_sweep_ms = 0
         self._refusal_log = Repetition()
@@ -225,7 +225,7 @@ class ClientPort:
             self._flush_all(plain)
         if not events:
             return
-        arrived: list[tuple[Connection, bytes]] = []
+        arrived: list[tuple[ClientSocket, bytes]] = []
         for descriptor, event in events:
             connection = connections.get(descriptor)
             if connection is not None:
@@ -252,9 +252,9 @@ class ClientPort:
     def _receive_plain(
         self,
         events: Sequence[tuple[int, int]],
-        connections: Mapping[int, Connection],
-        break_off: Callable[[Connection, OSError], None],
-    ) -> tuple[dict[Conversation, bytes], list[tuple[int, int]]]:
+        connections: Mapping[int, ClientSocket],
+        break_off: Callable[[ClientSocket, OSError], None],
+    ) -> tuple[dict[ClientConnection, bytes], list[tuple[int, int]]]:
         """Receive from plaintext connections, and return the data and the events that were not handled.
 
         An end of file is left unhandled, because the next `recv` reports it again.
@@ -280,7 +280,7 @@ class ClientPort:
             left.append((descriptor, event))
         return arrived, left
 
-    def _receive(self, connection: Connection) -> bytes:
+    def _receive(self, connection: ClientSocket) -> bytes:
         """Return the client's next bytes, or b"" if there are none or its input is being discarded."""
         try:
             data = connection.socket.recv(limits.RECEIVE_BYTES)
@@ -293,7 +293,7 @@ class ClientPort:
             self._handle_eof(connection)
         return data if connection.draining_until_ms is None else b""
 
-    def _handle_eof(self, connection: Connection) -> None:
+    def _handle_eof(self, connection: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
         if (
             connection.is_half_closed
@@ -306,7 +306,7 @@ class ClientPort:
             self._set_interest(connection, 0)
             self._flush(connection)
 
-    def _receive_tls(self, connection: Connection, channel: ClientTls, data: bytes) -> None:
+    def _receive_tls(self, connection: ClientSocket, channel: ClientTls, data: bytes) -> None:
         conversation = connection.conversation
         if connection.may_be_plain:
             connection.may_be_plain = False
@@ -320,7 +320,7 @@ class ClientPort:
                 self.traffic.request = requests
             self._replica.receive(conversation, requests)
         except ProtocolError as error:
-            self.traffic.failed_handshakes += conversation.state is ConversationState.HANDSHAKE
+            self.traffic.failed_handshakes += conversation.state is ConnectionState.HANDSHAKE
             conversation.end(str(error))
         conversation.out_bytes += channel.queue_outgoing(conversation.out)
 
@@ -336,14 +336,14 @@ class ClientPort:
             if connection.interest == _IN and conversation.state is _SERVING and not conversation.paused:
                 del ready[conversation]
 
-    def _flush_all(self, conversations: Iterable[Conversation]) -> None:
+    def _flush_all(self, conversations: Iterable[ClientConnection]) -> None:
         for left in self._send_all(conversations, self._by_conversation):
             if left.socket.fileno() >= 0:
                 self._flush(left)
 
     def _send_plain(
-        self, conversations: Iterable[Conversation], connections: dict[Conversation, Connection]
-    ) -> list[Connection]:
+        self, conversations: Iterable[ClientConnection], connections: dict[ClientConnection, ClientSocket]
+    ) -> list[ClientSocket]:
         """Send replies on the plaintext fast path, and return the connections that still need `_flush`."""
         left = []
         for conversation in conversations:
@@ -378,7 +378,7 @@ class ClientPort:
             left.append(connection)
         return left
 
-    def _flush(self, connection: Connection) -> None:
+    def _flush(self, connection: ClientSocket) -> None:
         """Send the queued output, and resume any input that was blocked on it."""
         conversation = connection.conversation
         while True:
@@ -404,12 +404,12 @@ class ClientPort:
         is_reading = not (self._replica.is_blocked(conversation) or connection.is_half_closed)
         self._set_interest(connection, (_IN if is_reading else 0) | (_OUT if conversation.out else 0))
 
-    def _set_interest(self, connection: Connection, interest: int) -> None:
+    def _set_interest(self, connection: ClientSocket, interest: int) -> None:
         if interest != connection.interest:
             connection.interest = interest
             self._epoll.modify(connection.socket.fileno(), interest)
 
-    def _send(self, connection: Connection) -> bool:
+    def _send(self, connection: ClientSocket) -> bool:
         """Send as much as the socket accepts, and return whether everything was sent."""
         conversation = connection.conversation
         has_progress = False
@@ -471,7 +471,7 @@ class ClientPort:
             with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
                 accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         conversation = self._replica.open_connection((host, port), fixed_bytes)
-        connection = Connection(accepted, conversation, _IN, self._replica.now_ms)
+        connection = ClientSocket(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
             connection.channel = ClientTls(self._certificates.context, partial(recognise, self._replica, conversation))
@@ -483,7 +483,7 @@ class ClientPort:
 
     # --- closing --------------------------------------------------------------------------------
 
-    def _finish(self, connection: Connection) -> None:
+    def _finish(self, connection: ClientSocket) -> None:
         """Shut down our side of an ended, fully flushed connection. It closes after the client has had time to read."""
         reason = connection.conversation.end_reason
         if connection.draining_until_ms is not None:
@@ -503,22 +503,22 @@ class ClientPort:
         connection.draining_until_ms = self._replica.now_ms + _DRAIN_MS
         self._set_interest(connection, _IN)
 
-    def _handle_error(self, connection: Connection, error: OSError) -> None:
+    def _handle_error(self, connection: ClientSocket, error: OSError) -> None:
         self._lose(connection, f"connection lost: {error.strerror or error}")
 
-    def _lose(self, connection: Connection, reason: str | None) -> None:
+    def _lose(self, connection: ClientSocket, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
-        if connection.conversation.state not in (ConversationState.CLOSING, ConversationState.ENDED):
+        if connection.conversation.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
             self._replica.figures.connections_lost += 1
         self._drop(connection, reason)
 
-    def _drop(self, connection: Connection, reason: str | None) -> None:
+    def _drop(self, connection: ClientSocket, reason: str | None) -> None:
         """Close the socket immediately, discarding unsent output."""
         descriptor = connection.socket.fileno()
         if descriptor < 0:
             return
         conversation = connection.conversation
-        if conversation.state != ConversationState.ENDED and reason is not None:
+        if conversation.state != ConnectionState.ENDED and reason is not None:
             self._log_end(conversation, reason)
         self._epoll.unregister(descriptor)
         connection.socket.close()
@@ -527,7 +527,7 @@ class ClientPort:
         self._admission.remove(connection)
         conversation.on_socket_closed()
 
-    def _log_end(self, conversation: Conversation, reason: str) -> None:
+    def _log_end(self, conversation: ClientConnection, reason: str) -> None:
         if not conversation.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
             return  # Connections without a session that close for the same reason are logged in summary.
         host, port = conversation.peer
@@ -553,15 +553,15 @@ class ClientPort:
             if until_ms is not None:
                 if now_ms >= until_ms:
                     self._drop(connection, None)
-            elif connection.conversation.state == ConversationState.ENDED:
+            elif connection.conversation.state == ConnectionState.ENDED:
                 self._drop_if_stalled(connection)
-            elif connection.conversation.state == ConversationState.HANDSHAKE and connection.accepted_ms <= deadline_ms:
+            elif connection.conversation.state == ConnectionState.HANDSHAKE and connection.accepted_ms <= deadline_ms:
                 self.traffic.silent += 1
                 self._drop(
                     connection, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting"
                 )
 
-    def _drop_if_stalled(self, connection: Connection) -> None:
+    def _drop_if_stalled(self, connection: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""
         now_ms = self._replica.now_ms
         unread_bytes = tcp_state.unacknowledged_bytes(connection.socket)
@@ -592,7 +592,7 @@ class ClientPort:
         self._epoll.close()
 
 
-def _send_some(connection: Connection) -> tuple[int, bool]:
+def _send_some(connection: ClientSocket) -> tuple[int, bool]:
     """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
 
     Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
@@ -625,9 +625,9 @@ def _fixed_bytes(encryption: Encryption) -> int:
     return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
 
 
-def _has_pending_replies(conversation: Conversation) -> bool:
+def _has_pending_replies(conversation: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
-    has_requests = conversation.waiting or conversation.state is ConversationState.CONNECTING
+    has_requests = conversation.waiting or conversation.state is ConnectionState.CONNECTING
     return bool(conversation.out or (has_requests and conversation.state is not _ENDED))
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from zkstore import limits
 from zkstore.net.client_tls import ClientTls
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class PortSettings:
 
 
 @dataclass(slots=True, eq=False)
-class Connection:
+class ClientSocket:
     """An accepted socket, and the protocol-level connection that it carries.
 
     Attributes:
@@ -41,7 +41,7 @@ class Connection:
     """
 
     socket: socket.socket
-    conversation: Conversation
+    conversation: ClientConnection
     interest: int
     accepted_ms: int
     channel: ClientTls | None = None

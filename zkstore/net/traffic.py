@@ -12,7 +12,7 @@ from struct import Struct
 from typing import Final
 
 from zkstore.model.record import image_end
-from zkstore.net.connection import Connection
+from zkstore.net.connection import ClientSocket
 from zkstore.replica.state import ReplicaState
 from zkstore.summary import Summary
 from zkstore.wire.opcodes import WRITES, Opcode
@@ -72,7 +72,7 @@ class Traffic:
         self._began_requests = self._replica.figures.requests
         self._in_bytes = self._out_bytes = 0
 
-    def sample(self, arrived: Sequence[tuple[Connection, bytes]]) -> None:
+    def sample(self, arrived: Sequence[tuple[ClientSocket, bytes]]) -> None:
         """Sample a batch of clients after their requests are processed, and before their replies are sent.
 
         Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be

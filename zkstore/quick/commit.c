@@ -127,12 +127,12 @@ static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *wa
             if (body.size > 5 && read32(body.at) == body.size - 5 && !body.at[body.size - 1])
                 record = plain_record(tree, (Span){body.at + 4, body.size - 5});
         }
-        int64_t unsent = record ? NUMBER(conversation, Conversation, out_bytes) + REPLY_BYTES + span(record).size : 0;
-        if (!record || unsent > NUMBER(conversation, Conversation, unsent_bytes_max)) {
+        int64_t unsent = record ? NUMBER(conversation, ClientConnection, out_bytes) + REPLY_BYTES + span(record).size : 0;
+        if (!record || unsent > NUMBER(conversation, ClientConnection, unsent_bytes_max)) {
             CALL(py.answer_deferred, replica, conversation);
             return;
         }
-        ADD(conversation, Conversation, deferred_bytes, -number(field(next, ANSWER_BYTES)));
+        ADD(conversation, ClientConnection, deferred_bytes, -number(field(next, ANSWER_BYTES)));
         answer(conversation, number(field(next, XID)), zxid, span(record), NOTHING);
         CALL_METHOD(popleft, waiting);
     }
@@ -141,8 +141,8 @@ static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *wa
 /* Reply to an applied write, as `replies.reply_to_write` does. */
 static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record, PyObject *zxid, Run *run) {
     OWNED PyObject *conversation = ref(GET(proposal, Proposal, conversation));
-    if (!IS(conversation, Conversation) || GET(conversation, Conversation, state) == py.ENDED) return;
-    OWNED PyObject *waiting = ref(GET(conversation, Conversation, waiting)), *first = ASK_METHOD(popleft, waiting);
+    if (!IS(conversation, ClientConnection) || GET(conversation, ClientConnection, state) == py.ENDED) return;
+    OWNED PyObject *waiting = ref(GET(conversation, ClientConnection, waiting)), *first = ASK_METHOD(popleft, waiting);
     if (first != proposal) {
         if (first) PyErr_Format(PyExc_AssertionError, "%R waits for %R, not for %R", conversation, first, proposal);
         return;
@@ -150,13 +150,13 @@ static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record
     int64_t latency_ms = NUMBER(replica, Replica, now_ms) - NUMBER(proposal, Proposal, started_ms);
     if (latency_ms != run->latency_ms) count_run(replica, run);
     *run = (Run){run->count + 1, latency_ms};
-    SET(conversation, Conversation, last_zxid, ref(zxid));
-    SET(conversation, Conversation, last_response_ms, ref(GET(replica, Replica, now_ms)));
-    SET(conversation, Conversation, last_latency_ms, integer(latency_ms));
-    if (latency_ms) ADD(conversation, Conversation, latency_total_ms, latency_ms);
-    if (latency_ms > NUMBER(conversation, Conversation, latency_max_ms))
-        SET(conversation, Conversation, latency_max_ms, integer(latency_ms));
-    if (!size_of(GET(conversation, Conversation, out))) store(GET(replica, Replica, ready), conversation, Py_None);
+    SET(conversation, ClientConnection, last_zxid, ref(zxid));
+    SET(conversation, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
+    SET(conversation, ClientConnection, last_latency_ms, integer(latency_ms));
+    if (latency_ms) ADD(conversation, ClientConnection, latency_total_ms, latency_ms);
+    if (latency_ms > NUMBER(conversation, ClientConnection, latency_max_ms))
+        SET(conversation, ClientConnection, latency_max_ms, integer(latency_ms));
+    if (!size_of(GET(conversation, ClientConnection, out))) store(GET(replica, Replica, ready), conversation, Py_None);
 
     PyObject *txn = GET(proposal, Proposal, txn);
     int64_t xid = NUMBER(proposal, Proposal, xid);

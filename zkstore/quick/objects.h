@@ -17,7 +17,7 @@
 
 /* Classes and constants, under the names that Python binds them to. */
 #define NAMES(X) \
-    X(Connection) X(Conversation) X(Deferred) X(Figures) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
+    X(ClientSocket) X(ClientConnection) X(Deferred) X(Figures) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
     X(Proposal) X(Remote) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(LateCounts) X(Watches) \
     X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) X(UNKNOWN_TXN) X(FORWARD) \
     X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(BACKPRESSURE_INTERVAL) \
@@ -25,14 +25,14 @@
     X(answer_deferred) X(is_blocked) X(crc32)
 
 #define SLOTS(X) \
-    X(Connection, channel) X(Connection, conversation) X(Connection, draining_until_ms) X(Connection, interest) \
-    X(Connection, sent_bytes) X(Connection, socket) \
-    X(Conversation, deferred_bytes) X(Conversation, identities) X(Conversation, inbox) X(Conversation, is_local) \
-    X(Conversation, last_latency_ms) X(Conversation, last_opcode) X(Conversation, last_response_ms) \
-    X(Conversation, last_xid) X(Conversation, last_zxid) X(Conversation, latency_max_ms) \
-    X(Conversation, latency_total_ms) X(Conversation, long_request) X(Conversation, out) X(Conversation, out_bytes) \
-    X(Conversation, paused) X(Conversation, peer) X(Conversation, received) X(Conversation, sent) \
-    X(Conversation, session_id) X(Conversation, state) X(Conversation, unsent_bytes_max) X(Conversation, waiting) \
+    X(ClientSocket, channel) X(ClientSocket, conversation) X(ClientSocket, draining_until_ms) X(ClientSocket, interest) \
+    X(ClientSocket, sent_bytes) X(ClientSocket, socket) \
+    X(ClientConnection, deferred_bytes) X(ClientConnection, identities) X(ClientConnection, inbox) X(ClientConnection, is_local) \
+    X(ClientConnection, last_latency_ms) X(ClientConnection, last_opcode) X(ClientConnection, last_response_ms) \
+    X(ClientConnection, last_xid) X(ClientConnection, last_zxid) X(ClientConnection, latency_max_ms) \
+    X(ClientConnection, latency_total_ms) X(ClientConnection, long_request) X(ClientConnection, out) X(ClientConnection, out_bytes) \
+    X(ClientConnection, paused) X(ClientConnection, peer) X(ClientConnection, received) X(ClientConnection, sent) \
+    X(ClientConnection, session_id) X(ClientConnection, state) X(ClientConnection, unsent_bytes_max) X(ClientConnection, waiting) \
     X(Figures, operations) X(Figures, received) X(LateCounts, owed) \
     X(Leading, _has_remote) X(Leading, _open) X(Leading, origins) X(Leading, owners) X(Leading, proposed_zxid) \
     X(Learning, _forwarded) X(Learning, _ticket) X(Learning, _touched) X(Learning, _unsent) \
@@ -226,9 +226,9 @@ static inline void answer(PyObject *conversation, int64_t xid, int64_t zxid, Spa
     write32(at, size - 4), write32(at + 4, xid), write64(at + 8, zxid), write32(at + 16, 0);
     memcpy(at + REPLY_BYTES, first.at, first.size);
     memcpy(at + REPLY_BYTES + first.size, second.at, second.size);
-    append(GET(conversation, Conversation, out), frame);
-    ADD(conversation, Conversation, out_bytes, size);
-    ADD(conversation, Conversation, sent, 1);
+    append(GET(conversation, ClientConnection, out), frame);
+    ADD(conversation, ClientConnection, out_bytes, size);
+    ADD(conversation, ClientConnection, sent, 1);
 }
 
 static const Span NOTHING = {"", 0};

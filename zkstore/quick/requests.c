@@ -185,8 +185,8 @@ static PyObject *forward(PyObject *replica, PyObject *learning, const Request *r
     OWNED PyObject *ticket = integer(NUMBER(learning, Learning, _ticket) + 1);
     OWNED PyObject *message = named(py.Forward, TUPLE(
         ref(py.FORWARD), ref(ticket), ref(request->session_id), integer(request->xid), integer(request->opcode),
-        bytes_of(request->body.at, request->body.size), ref(GET(request->asker, Conversation, identities)),
-        ref(field(GET(request->asker, Conversation, peer), 1))));
+        bytes_of(request->body.at, request->body.size), ref(GET(request->asker, ClientConnection, identities)),
+        ref(field(GET(request->asker, ClientConnection, peer), 1))));
     PyObject *proposal = new_proposal(replica, request, ref(py.UNKNOWN_TXN));
     SET(learning, Learning, _ticket, ref(ticket));
     store(GET(learning, Learning, _forwarded), ticket, proposal);
@@ -212,8 +212,8 @@ static bool serve_get(PyObject *replica, const Request *request, PyObject *waiti
     Py_ssize_t size = span(record).size;
     OWNED PyObject *deferred = named(py.Deferred, TUPLE(
         integer(request->xid), integer(OP_GET_DATA), bytes_of(request->body.at, request->body.size),
-        ref(GET(conversation, Conversation, identities)), integer(size)));
-    ADD(conversation, Conversation, deferred_bytes, size);
+        ref(GET(conversation, ClientConnection, identities)), integer(size)));
+    ADD(conversation, ClientConnection, deferred_bytes, size);
     CALL_METHOD(append, waiting, deferred);
     return true;
 }
@@ -230,11 +230,11 @@ static bool serve_write(PyObject *replica, PyObject *role, const Request *reques
 
 /* Return whether to apply backpressure before the client's next request. */
 static bool has_to_pause(PyObject *replica, PyObject *conversation, PyObject *waiting) {
-    if (NUMBER(conversation, Conversation, out_bytes) > number(py.SOFT_UNSENT_BYTES)) return true;
+    if (NUMBER(conversation, ClientConnection, out_bytes) > number(py.SOFT_UNSENT_BYTES)) return true;
     Py_ssize_t count = size_of(waiting);
     if (count <= 1) return false;
     if (count % number(py.BACKPRESSURE_INTERVAL)
-        && NUMBER(conversation, Conversation, deferred_bytes) <= number(py.DEFERRED_BYTES_MAX))
+        && NUMBER(conversation, ClientConnection, deferred_bytes) <= number(py.DEFERRED_BYTES_MAX))
         return false;
     OWNED PyObject *is_blocked = ASK(py.is_blocked, replica, conversation);
     return is_blocked != Py_False;
@@ -254,8 +254,8 @@ static bool is_candidate(PyObject *replica, Span rest) {
 
 /* Serve the plain requests at the start of `rest`, and consume them. Return false if nothing is left for Python. */
 static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
-    OWNED PyObject *role = ref(GET(replica, Replica, role)), *waiting = ref(GET(conversation, Conversation, waiting));
-    OWNED PyObject *session_id = ref(GET(conversation, Conversation, session_id));
+    OWNED PyObject *role = ref(GET(replica, Replica, role)), *waiting = ref(GET(conversation, ClientConnection, waiting));
+    OWNED PyObject *session_id = ref(GET(conversation, ClientConnection, session_id));
     PyObject *last = end_of(waiting, -1);
     if (!is_candidate(replica, *rest) || (last && !IS(last, Proposal) && !IS(last, Deferred))) return true;
     if (IS(role, Learning)) store(GET(role, Learning, _touched), session_id, Py_None);
@@ -275,19 +275,19 @@ static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
         is_paused = has_to_pause(replica, conversation, waiting);
     }
     if (!served) return true;
-    SET(conversation, Conversation, paused, PyBool_FromLong(is_paused));
-    ADD(conversation, Conversation, received, served);
+    SET(conversation, ClientConnection, paused, PyBool_FromLong(is_paused));
+    ADD(conversation, ClientConnection, received, served);
     ADD(GET(replica, Replica, figures), Figures, received, served);
     if (!is_paused && has_frame(replica, *rest)) return true; /* Python records the last request. */
 
-    SET(conversation, Conversation, last_opcode, integer(latest.opcode));
-    if (latest.xid >= 0) SET(conversation, Conversation, last_xid, integer(latest.xid));
+    SET(conversation, ClientConnection, last_opcode, integer(latest.opcode));
+    if (latest.xid >= 0) SET(conversation, ClientConnection, last_xid, integer(latest.xid));
     if (!size_of(waiting)) {
-        SET(conversation, Conversation, last_zxid, ref(GET(GET(replica, Replica, tree), Tree, zxid)));
-        SET(conversation, Conversation, last_response_ms, ref(GET(replica, Replica, now_ms)));
-        SET(conversation, Conversation, last_latency_ms, integer(0));
+        SET(conversation, ClientConnection, last_zxid, ref(GET(GET(replica, Replica, tree), Tree, zxid)));
+        SET(conversation, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
+        SET(conversation, ClientConnection, last_latency_ms, integer(0));
     }
-    if (is_paused) SET(conversation, Conversation, inbox, bytes_of(rest->at, rest->size));
+    if (is_paused) SET(conversation, ClientConnection, inbox, bytes_of(rest->at, rest->size));
     return !is_paused && rest->size;
 }
 
@@ -298,13 +298,13 @@ PASS(serve_all) {
     for (Py_ssize_t index = 0, total = size_of(arrivals); index < total && !PyErr_Occurred(); index++) {
         PyObject *conversation = field(field(arrivals, index), 0);
         OWNED PyObject *data = ref(field(field(arrivals, index), 1));
-        if (GET(conversation, Conversation, state) == py.SERVING
-            && GET(conversation, Conversation, long_request) == Py_None
-            && GET(conversation, Conversation, is_local) == Py_False && data && PyBytes_CheckExact(data)) {
-            PyObject *inbox = GET(conversation, Conversation, inbox);
+        if (GET(conversation, ClientConnection, state) == py.SERVING
+            && GET(conversation, ClientConnection, long_request) == Py_None
+            && GET(conversation, ClientConnection, is_local) == Py_False && data && PyBytes_CheckExact(data)) {
+            PyObject *inbox = GET(conversation, ClientConnection, inbox);
             if (span(inbox).size) {
                 Py_SETREF(data, PySequence_Concat(inbox, data));
-                SET(conversation, Conversation, inbox, bytes_of("", 0));
+                SET(conversation, ClientConnection, inbox, bytes_of("", 0));
             }
             Span whole = span(data), rest = whole;
             if (!serve(arguments[0], conversation, &rest)) continue;

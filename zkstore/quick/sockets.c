@@ -15,7 +15,7 @@ typedef struct {
 } Job;
 
 static bool is_plain(PyObject *connection) {
-    return GET(connection, Connection, channel) == Py_None && GET(connection, Connection, draining_until_ms) == Py_None;
+    return GET(connection, ClientSocket, channel) == Py_None && GET(connection, ClientSocket, draining_until_ms) == Py_None;
 }
 
 static void report(PyObject *break_off, PyObject *connection, int code) {
@@ -56,7 +56,7 @@ PASS(receive_all) {
                 OWNED PyObject *connection = job->connection, *event = job->subject;
                 Py_ssize_t size = Py_MAX(job->moved_bytes, 0);
                 OWNED PyObject *data = size ? bytes_of(at, size) : NULL;
-                if (data) store(arrived, GET(connection, Connection, conversation), data);
+                if (data) store(arrived, GET(connection, ClientSocket, conversation), data);
                 else if (job->error) report(arguments[2], connection, job->error);
                 else append(left, event);
                 at += size;
@@ -82,15 +82,15 @@ static PyObject *joined(PyObject *frames) {
 
 /* Update the connection after a send. Return false if some output remains. */
 static bool note_sent(const Job *job) {
-    PyObject *conversation = GET(job->connection, Connection, conversation);
-    PyObject *out = GET(conversation, Conversation, out);
+    PyObject *conversation = GET(job->connection, ClientSocket, conversation);
+    PyObject *out = GET(conversation, ClientConnection, out);
     Py_ssize_t left_bytes = PyBytes_GET_SIZE(job->subject) - job->moved_bytes;
     if (job->moved_bytes <= 0 || !out) return false;
     PyList_SetSlice(out, 0, PY_SSIZE_T_MAX, NULL);
-    SET(conversation, Conversation, out_bytes, integer(left_bytes));
+    SET(conversation, ClientConnection, out_bytes, integer(left_bytes));
     if (left_bytes) {
         append(out, job->subject);
-        SET(job->connection, Connection, sent_bytes, integer(job->moved_bytes));
+        SET(job->connection, ClientSocket, sent_bytes, integer(job->moved_bytes));
     }
     return !left_bytes;
 }
@@ -106,16 +106,16 @@ PASS(send_all) {
         for (; next < total && job_count < BATCH && !PyErr_Occurred(); next++) {
             PyObject *conversation = field(conversations, next), *connection = find(arguments[1], conversation);
             if (!connection) continue;
-            PyObject *out = GET(conversation, Conversation, out), *data = NULL;
+            PyObject *out = GET(conversation, ClientConnection, out), *data = NULL;
             bool is_usual = out && PyList_CheckExact(out) && is_plain(connection)
-                && GET(conversation, Conversation, state) == py.SERVING
-                && GET(conversation, Conversation, paused) == Py_False
-                && NUMBER(connection, Connection, interest) == EPOLLIN && !NUMBER(connection, Connection, sent_bytes)
+                && GET(conversation, ClientConnection, state) == py.SERVING
+                && GET(conversation, ClientConnection, paused) == Py_False
+                && NUMBER(connection, ClientSocket, interest) == EPOLLIN && !NUMBER(connection, ClientSocket, sent_bytes)
                 /* Bound the copying: a whole batch is joined at once, and many clients may share a long record. */
-                && NUMBER(conversation, Conversation, out_bytes) <= number(py.RECEIVE_BYTES);
+                && NUMBER(conversation, ClientConnection, out_bytes) <= number(py.RECEIVE_BYTES);
             if (is_usual && !PyList_GET_SIZE(out)) continue;
             if (is_usual && (data = joined(out))) {
-                OWNED PyObject *descriptor = ASK_METHOD(fileno, GET(connection, Connection, socket));
+                OWNED PyObject *descriptor = ASK_METHOD(fileno, GET(connection, ClientSocket, socket));
                 jobs[job_count++] = (Job){ref(connection), data, (int)number(descriptor), 0, 0};
             } else {
                 append(left, connection);

@@ -35,18 +35,18 @@ from zkstore.model.watches import EventType, Notification
 from zkstore.replica.clients.answers import answer_deferred, answer_proposal
 from zkstore.replica.clients.connecting import admit
 from zkstore.replica.clients.events import hears, withhold
-from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
+from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.outstanding import NEW_ZNODE
 from zkstore.replica.proposal import Asker, Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import jute
 from zkstore.wire.multi import TERMINATOR, encode_result
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.responses import event_frame
 
 _CREATE: Final = int(Opcode.CREATE)
-_ENDED: Final = ConversationState.ENDED
+_ENDED: Final = ConnectionState.ENDED
 
 
 class Commits:
@@ -78,7 +78,7 @@ class Commits:
         siblings: Siblings | None = None  # The latest creates, which their parent's Stat does not include yet.
         count = latency_ms = 0  # A run of replies with equal latency, not yet added to the stats.
         started_ms = now_ms
-        last: Conversation | None = None  # The connection that got the latest reply of the run.
+        last: ClientConnection | None = None  # The connection that got the latest reply of the run.
         for zxid, proposal in enumerate(proposals, first_zxid):
             txn: Any = proposal.txn  # Its type depends on `kind`.
             kind = txn[0]
@@ -119,7 +119,7 @@ class Commits:
                 self.commit(proposal, zxid)
                 continue
             requester = proposal.conversation
-            if type(requester) is not Conversation or requester.state is _ENDED:
+            if type(requester) is not ClientConnection or requester.state is _ENDED:
                 continue  # No client of this server is waiting. A learner replies to its own clients.
             waiting = requester.waiting
             first = waiting.popleft()
@@ -192,7 +192,7 @@ class Commits:
 
     def _reply(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
         """Reply if the client is connected to this server. A learner replies to its own clients."""
-        if isinstance(proposal.conversation, Conversation):
+        if isinstance(proposal.conversation, ClientConnection):
             answer_proposal(self._replica, proposal.conversation, proposal, zxid, code, body)
 
     def _reply_with_error(self, proposal: Proposal, conversation: Asker, zxid: int) -> None:
@@ -276,7 +276,7 @@ class Commits:
             withhold(self._replica, EventType.NODE_CHILDREN_CHANGED, parent, acl)
 
     def _send_events(
-        self, events: list[Notification[Conversation]], acl: tuple[Acl, ...], path: bytes, zxid: int
+        self, events: list[Notification[ClientConnection]], acl: tuple[Acl, ...], path: bytes, zxid: int
     ) -> None:
         """Send events to the watchers that may read the znode. For a deleted znode, `acl` is its last ACL."""
         for event_type, where, watchers in events:
@@ -318,7 +318,7 @@ class Commits:
         apply.apply(self._tree, zxid, txn)
         self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
         conversation = proposal.conversation
-        if isinstance(conversation, Conversation) and conversation.state == ConversationState.CONNECTING:
+        if isinstance(conversation, ClientConnection) and conversation.state == ConnectionState.CONNECTING:
             admit(self._replica, conversation, txn.session_id, txn.timeout_ms, txn.password)
 
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: int) -> None:

@@ -11,7 +11,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.replica import learning
 from zkstore.replica.clients import answers, requests
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.figures import Figures
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
@@ -20,20 +20,31 @@ from zkstore.replica.proposal import Proposal, Remote
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState, Deferred
+from zkstore.replica.waiting import ConnectionState, Deferred
 from zkstore.wire.messages import FORWARD, Forward
 
 
 def bind(replica_class: type[ReplicaState]) -> None:
     """Bind the classes and constants. If a class lacks a slot that the extension uses, the extension is disabled."""
-    classes = Conversation, Deferred, Figures, Forward, Origins, Outstanding, Proposal, Remote, ReplicaSettings, Tree
+    classes = (
+        ClientConnection,
+        Deferred,
+        Figures,
+        Forward,
+        Origins,
+        Outstanding,
+        Proposal,
+        Remote,
+        ReplicaSettings,
+        Tree,
+    )
     more = Watches, late_counts.LateCounts, leader.Leading, learning.Learning, sessions.SessionTracker
     quick.bind(
         **{each.__name__: each for each in (*classes, *more)},
         Replica=replica_class,
         Session=sessions.TrackedSession,
-        SERVING=ConversationState.SERVING,
-        ENDED=ConversationState.ENDED,
+        SERVING=ConnectionState.SERVING,
+        ENDED=ConnectionState.ENDED,
         CONFIG=paths.CONFIG,
         ROOT=paths.ROOT,
         QUOTA_ROOT=QUOTA_ROOT,

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from zkstore import limits
 from zkstore.model.watches import Watches
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.mirrors import Mirrors
 
 _UNCOUNTED_BYTES: Final = 4 << 10  # A connection may grow by this much without being measured.
@@ -36,7 +36,7 @@ class Weighed(Protocol):
 
     now_ms: int
     frame_bytes_max: int
-    watches: Watches[Conversation]
+    watches: Watches[ClientConnection]
     mirrors: Mirrors
 
     def notice(self, text: str) -> None:
@@ -61,7 +61,7 @@ class ConnectionMemory:
         self.bytes_max: int | None = None
         self.counted_bytes = self.lent_bytes = self._fixed_bytes = 0
         self._replica = replica
-        self._counted: dict[Conversation, int] = {}
+        self._counted: dict[ClientConnection, int] = {}
         self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
         self._recount_due_ms = self._notice_due_ms = 0
 
@@ -86,13 +86,13 @@ class ConnectionMemory:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
-    def add(self, conversation: Conversation) -> None:
+    def add(self, conversation: ClientConnection) -> None:
         """Start tracking a new connection."""
         self._counted[conversation] = 0
         self._fixed_bytes += conversation.fixed_bytes
         self.update(conversation)
 
-    def remove(self, conversation: Conversation) -> None:
+    def remove(self, conversation: ClientConnection) -> None:
         """Stop tracking a connection whose socket is closed."""
         if conversation in self._counted:
             self.counted_bytes -= self._counted.pop(conversation)
@@ -117,7 +117,7 @@ class ConnectionMemory:
         """The hard limit on a connection's unsent output. Above it, the client is assumed not to be reading."""
         return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
 
-    def update(self, conversation: Conversation) -> None:
+    def update(self, conversation: ClientConnection) -> None:
         """Measure a connection that has grown. This may close any connection, including this one."""
         if self.bytes_max is None:
             conversation.unsent_bytes_max = self.unsent_bytes_max
@@ -128,7 +128,7 @@ class ConnectionMemory:
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
-    def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
+    def grant(self, conversation: ClientConnection, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
         if self.bytes_max is None or conversation not in self._counted:
             self.update(conversation)
@@ -149,7 +149,7 @@ class ConnectionMemory:
         self._account(conversation, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
         return True
 
-    def _measure(self, conversation: Conversation) -> int:
+    def _measure(self, conversation: ClientConnection) -> int:
         """Return how much more memory a connection holds than an idle one."""
         out, replica = conversation.out, self._replica
         return (
@@ -161,7 +161,7 @@ class ConnectionMemory:
             + replica.mirrors.weight_bytes(conversation)
         )
 
-    def _account(self, conversation: Conversation, held: int, slack: int) -> None:
+    def _account(self, conversation: ClientConnection, held: int, slack: int) -> None:
         """Record a connection's size, plus the `slack` by which it may grow before it is measured again."""
         counted = conversation.fixed_bytes + held + slack
         self.counted_bytes += counted - self._counted[conversation]
@@ -171,7 +171,7 @@ class ConnectionMemory:
     def _is_recount_due(self) -> bool:
         return self._replica.now_ms >= self._recount_due_ms
 
-    def _recount(self) -> dict[Conversation, int]:
+    def _recount(self) -> dict[ClientConnection, int]:
         """Measure all connections and return their sizes. A long frame shared by many counts once in the total."""
         self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _MEASUREMENTS_PER_MS
         sizes = {conversation: self._measure(conversation) for conversation in self._counted}
@@ -194,7 +194,7 @@ class ConnectionMemory:
         sizes = self._recount()
         if self.counted_bytes <= most:
             return
-        by_host: defaultdict[str, list[Conversation]] = defaultdict(list)
+        by_host: defaultdict[str, list[ClientConnection]] = defaultdict(list)
         totals: Counter[str] = Counter()
         for conversation in sorted(sizes, key=sizes.__getitem__):
             by_host[conversation.peer[0]].append(conversation)
@@ -209,7 +209,7 @@ class ConnectionMemory:
             largest.abort(f"memory is short, and this connection holds the most: {sizes[largest]} bytes")
         self._largest_bytes = max((sizes[left[-1]] for left in by_host.values() if left), default=0)
 
-    def _log_refusal(self, conversation: Conversation, held: int, size: int) -> None:
+    def _log_refusal(self, conversation: ClientConnection, held: int, size: int) -> None:
         replica = self._replica
         if replica.now_ms >= self._notice_due_ms:
             self._notice_due_ms = replica.now_ms + limits.MEMORY_NOTICE_EVERY_MS
@@ -225,7 +225,7 @@ def least_bytes(server_bytes_max: int) -> int:
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
-def _sent_bytes(conversation: Conversation) -> int:
+def _sent_bytes(conversation: ClientConnection) -> int:
     """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
     out = conversation.out
     return max(0, sum(map(len, out)) - conversation.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])

@@ -26,7 +26,7 @@ from zkstore.model.watches import EventType, WatchKind
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogIn
-from zkstore.replica.waiting import ConversationState, Deferred, Lookup, PendingSync
+from zkstore.replica.waiting import ConnectionState, Deferred, Lookup, PendingSync
 
 REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
@@ -34,7 +34,7 @@ REPLY_BYTES: Final = 16
 """The size of a ReplyHeader, which is included in the frame length."""
 
 # Enum members are slow to look up in Python 3.11, and every reply needs this one.
-_ENDED: Final = ConversationState.ENDED
+_ENDED: Final = ConnectionState.ENDED
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
@@ -47,17 +47,17 @@ class MemoryCounter(Protocol):
     def unsent_bytes_max(self) -> int:
         """The hard limit on a connection's unsent output."""
 
-    def update(self, conversation: Conversation) -> None:
+    def update(self, conversation: ClientConnection) -> None:
         """Measure a connection that has grown."""
 
-    def grant(self, conversation: Conversation, size: int, *, is_lasting: bool) -> bool:
+    def grant(self, conversation: ClientConnection, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes."""
 
-    def remove(self, conversation: Conversation) -> None:
+    def remove(self, conversation: ClientConnection) -> None:
         """Stop tracking a connection."""
 
 
-class Conversation:
+class ClientConnection:
     """The state of one client connection, like ZooKeeper's ServerCnxn but without I/O.
 
     The network layer passes incoming bytes to `Replica.receive`, sends `out`, and finally calls `on_socket_closed`.
@@ -129,8 +129,8 @@ class Conversation:
     def __init__(
         self,
         peer: tuple[str, int],
-        ready: dict[Conversation, None],
-        leave: Callable[[Conversation], None],
+        ready: dict[ClientConnection, None],
+        leave: Callable[[ClientConnection], None],
         established_ms: int,
         memory: MemoryCounter,
         fixed_bytes: int,
@@ -148,7 +148,7 @@ class Conversation:
         self.long_request: LongRequest | None = None
         self.wants_read_only_byte = True
         self.peer = peer
-        self.state = ConversationState.HANDSHAKE
+        self.state = ConnectionState.HANDSHAKE
         self.end_reason: str | None = None
         self.out: list[bytes] = []
         self.out_bytes = 0
@@ -268,7 +268,7 @@ class Conversation:
     def end(self, reason: str | None) -> None:
         """Stop accepting input, and have the socket closed once `out` is sent."""
         if self.state is not _ENDED:
-            self.state = ConversationState.ENDED
+            self.state = ConnectionState.ENDED
             self.end_reason = reason
             self.inbox = b""
             self.throttled, self.throttled_bytes = [], 0
@@ -295,5 +295,5 @@ class Conversation:
         self.latency_total_ms = self.latency_max_ms = 0
 
 
-Word = Callable[[Conversation, bytes], bytes | None]
+Word = Callable[[ClientConnection, bytes], bytes | None]
 """The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more."""

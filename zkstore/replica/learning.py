@@ -26,11 +26,11 @@ from zkstore.model.txns import Txn
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
 from zkstore.replica.clients.answers import answer_sync
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import UNKNOWN_ZXID, ConversationState, PendingSync
+from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
 from zkstore.wire.jute import Reader
 from zkstore.wire.messages import (
     FORWARD,
@@ -98,7 +98,7 @@ class Learning:
         self._sent: deque[tuple[int, int]] = deque()
         self._sent_bytes = 0
         self._has_long_identities = False  # Identities are measured only once some client has long ones.
-        self._revalidating: dict[int, tuple[Conversation, ConnectRequest]] = {}
+        self._revalidating: dict[int, tuple[ClientConnection, ConnectRequest]] = {}
         self._syncs: dict[int, PendingSync] = {}
         self._touched: dict[int, None] = {}
 
@@ -126,13 +126,20 @@ class Learning:
     # --- requests to the leader -------------------------------------------------------------------
 
     def propose_set(
-        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Forward a setData whose body is data[start:stop]."""
         return self._forward(conversation, conversation.session_id, xid, _SET_DATA, data[start:stop])
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
+        self,
+        conversation: ClientConnection,
+        xid: int,
+        opcode: int,
+        data: bytes,
+        start: int,
+        stop: int,
+        path_length: int,
     ) -> Proposal:
         """Forward a create or create2 whose body is data[start:stop]."""
         body = data[start:stop]
@@ -140,7 +147,7 @@ class Learning:
             self._upgrade_for(conversation, opcode, body)
         return self._forward(conversation, conversation.session_id, xid, opcode, body)
 
-    def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Forward any write to the leader."""
         request = body.fixed(body.remaining)
         if conversation.is_local:
@@ -152,7 +159,7 @@ class Learning:
             self._replica.outstanding_bytes += size
         return proposal
 
-    def _forward(self, conversation: Conversation, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+    def _forward(self, conversation: ClientConnection, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
         proposal = Proposal(UNKNOWN_TXN, conversation, xid, opcode, replica.now_ms, (), None, len(body))
@@ -212,7 +219,7 @@ class Learning:
         self._send_queue.append((message.ticket, size, message))
         self.send()
 
-    def _upgrade_for(self, conversation: Conversation, opcode: int, body: bytes) -> None:
+    def _upgrade_for(self, conversation: ClientConnection, opcode: int, body: bytes) -> None:
         """Upgrade a local session first if this request creates an ephemeral znode.
 
         The link keeps the two requests in order. If it breaks between them, this server no longer knows the session,
@@ -223,7 +230,7 @@ class Learning:
             creation = connecting.pack_creation(*replica.local_sessions.remove_for_upgrade(conversation))
             self._forward(conversation, conversation.session_id, 0, Opcode.CREATE_SESSION, creation)
 
-    def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
         self._ticket += 1
         sync = PendingSync(UNKNOWN_ZXID, False, partial(answer_sync, self._replica, conversation), xid, body)
@@ -250,22 +257,22 @@ class Learning:
         self._touched.clear()
         return touched
 
-    def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
+    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
-        conversation.state = ConversationState.CONNECTING
+        conversation.state = ConnectionState.CONNECTING
         body = connecting.pack_creation(timeout_ms, self._replica.make_password())
         self._forward(conversation, connecting.new_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
-    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
-        conversation.state = ConversationState.CONNECTING
+        conversation.state = ConnectionState.CONNECTING
         self._ticket += 1
         self._revalidating[self._ticket] = conversation, request
         password, identities, port = request.password or b"", conversation.identities, conversation.peer[1]
         revalidate = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
         self._send_request(revalidate, len(password) + conversation.identities_bytes)
 
-    def on_identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: ClientConnection) -> None:
         """Start measuring identities if this client's are long, because every forwarded request carries them."""
         self._has_long_identities |= conversation.identities_bytes > _SHORT_IDENTITIES_BYTES
 
@@ -305,7 +312,7 @@ class Learning:
             self._replica.syncs.complete_due(self._replica.tree.zxid)
         elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
             conversation, request = self._revalidating.pop(message.ticket)
-            if conversation.state != ConversationState.CONNECTING:
+            if conversation.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.sessions import SessionTracker
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import EPHEMERAL_MODES, PLAIN_CREATES, Opcode
@@ -63,7 +63,7 @@ class LocalSessions:
         self.tracker.remove(session_id)
         self._passwords.pop(session_id, None)
 
-    def remove_for_upgrade(self, conversation: Conversation) -> tuple[int, bytes]:
+    def remove_for_upgrade(self, conversation: ClientConnection) -> tuple[int, bytes]:
         """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
         session_id = conversation.session_id
         timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]

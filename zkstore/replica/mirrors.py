@@ -25,7 +25,7 @@ from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.tree import Tree
 from zkstore.model.txns import SET_ACL
 from zkstore.replica import mirror_entries
-from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
+from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, Rows, Step, Telling
 from zkstore.replica.proposal import Proposal
 from zkstore.wire import mirror
@@ -89,7 +89,7 @@ class Feed:
         is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once it is sent.
     """
 
-    def __init__(self, replica: Mirrored, conversation: Conversation, number: int, top: bytes) -> None:
+    def __init__(self, replica: Mirrored, conversation: ClientConnection, number: int, top: bytes) -> None:
         self.conversation = conversation
         self.number = number
         self.top = top
@@ -150,12 +150,12 @@ class Mirrors:
         self.read_gap: Callable[[Feed], None] | None = None
         self.key: bytes | None = None
         self._replica = replica
-        self._by_connection: dict[Conversation, dict[int, Feed]] = {}
+        self._by_connection: dict[ClientConnection, dict[int, Feed]] = {}
         self._mark_due_ms = 0
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def handle_request(self, conversation: Conversation, request: MirrorRequest) -> bool:
+    def handle_request(self, conversation: ClientConnection, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
         stream = self._by_connection.get(conversation, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
@@ -176,7 +176,7 @@ class Mirrors:
             self._open(conversation, request)
         return True
 
-    def _open(self, conversation: Conversation, request: MirrorRequest) -> None:
+    def _open(self, conversation: ClientConnection, request: MirrorRequest) -> None:
         replica, tree = self._replica, self._replica.tree
         stream = Feed(replica, conversation, request.number, request.path or ROOT)
         is_new, ticket = request.zxid < 0, request.ticket or b""
@@ -211,17 +211,17 @@ class Mirrors:
         if not self._by_connection[stream.conversation]:
             del self._by_connection[stream.conversation]
 
-    def drop(self, conversation: Conversation) -> None:
+    def drop(self, conversation: ClientConnection) -> None:
         """Close the streams of a connection that has ended."""
         for stream in list(self._by_connection.get(conversation, {}).values()):
             self._close(stream)
 
-    def weight_bytes(self, conversation: Conversation) -> int:
+    def weight_bytes(self, conversation: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
         feeds = self._by_connection.get(conversation)
         return sum([stream.weight_bytes for stream in feeds.values()]) if feeds else 0
 
-    def on_identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: ClientConnection) -> None:
         """Resend a connection's mirrors after a login, because it may now read more."""
         for stream in list(self._by_connection.get(conversation, {}).values()):
             if stream.identities == conversation.identities:

@@ -11,7 +11,7 @@ from typing import Final
 
 from zkstore.errors import NotReadOnlyError
 from zkstore.replica.clients.answers import answer_proposal
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Idle
 from zkstore.replica.state import ReplicaState
@@ -46,7 +46,7 @@ class ReadOnly(Idle):
         """Renew the session's timeout. Return False if the session is no longer alive."""
         return self._replica.local_sessions.touch(session_id, self._replica.now_ms)
 
-    def propose_request(self, conversation: Conversation, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Queue the refusal of a write."""
         failure = NotReadOnlyError.code, b""
         refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, self._replica.now_ms, (), failure)
@@ -54,18 +54,25 @@ class ReadOnly(Idle):
         return refused
 
     def propose_set(
-        self, conversation: Conversation, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Queue the refusal of a setData."""
         return self.propose_request(conversation, xid, Opcode.SET_DATA, Reader(data, start, stop))
 
     def propose_create(
-        self, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
+        self,
+        conversation: ClientConnection,
+        xid: int,
+        opcode: int,
+        data: bytes,
+        start: int,
+        stop: int,
+        path_length: int,
     ) -> Proposal:
         """Queue the refusal of a create or create2."""
         return self.propose_request(conversation, xid, opcode, Reader(data, start, stop))
 
-    def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Return None, so that `clients.reads.sync` refuses the request."""
         return None
 
@@ -75,13 +82,13 @@ class ReadOnly(Idle):
             batch, self._refused = self._refused, []
             for proposal in batch:
                 conversation = proposal.conversation
-                assert isinstance(conversation, Conversation) and proposal.failure is not None
+                assert isinstance(conversation, ClientConnection) and proposal.failure is not None
                 answer_proposal(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)
 
-    def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
+    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Refuse to create a global session. Local sessions are created by `clients.sessions.connect`."""
         conversation.end("this server is in read-only mode, and opens sessions with localSessionsEnabled=true only")
 
-    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Close the connection. The global session may still be alive, so the client must try another server."""
         conversation.end("this server is in read-only mode, and cannot resume a global session")

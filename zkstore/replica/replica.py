@@ -29,7 +29,7 @@ from zkstore.replica import compiled
 from zkstore.replica.clients import answers, connecting, newcomers, requests
 from zkstore.replica.clients.request_throttle import RequestThrottle
 from zkstore.replica.commit import Commits
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.leading.leader import Leading
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import Learning
@@ -37,14 +37,14 @@ from zkstore.replica.read_only import PATIENCE_MS, ReadOnly
 from zkstore.replica.role import ALONE, Claim, Idle, OtherServers
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import segment as segments
 from zkstore.wire.segment import Segment
 from zkstore.zab.membership import Membership
 
 _SIZE: Final = attrgetter("size")
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
-_SERVING: Final = ConversationState.SERVING  # Enum members are slow to look up in Python 3.11.
+_SERVING: Final = ConnectionState.SERVING  # Enum members are slow to look up in Python 3.11.
 
 
 class Replica(ReplicaState):
@@ -133,7 +133,7 @@ class Replica(ReplicaState):
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
         stay = self.pending_connections if newcomers.are_held(self) else {}
-        ended = [each for each in self.conversations if each.state != ConversationState.HANDSHAKE and each not in stay]
+        ended = [each for each in self.conversations if each.state != ConnectionState.HANDSHAKE and each not in stay]
         for conversation in ended:
             conversation.end(None)
         if ended:
@@ -180,14 +180,16 @@ class Replica(ReplicaState):
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> Conversation:
+    def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> ClientConnection:
         """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
-        conversation = Conversation(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
+        conversation = ClientConnection(
+            peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes
+        )
         self.conversations[conversation] = None
         self.memory.add(conversation)
         return conversation
 
-    def receive(self, conversation: Conversation, data: bytes) -> None:
+    def receive(self, conversation: ClientConnection, data: bytes) -> None:
         """Process a client's bytes. Pass b"" to continue with buffered input after backpressure ends.
 
         This does not raise. A protocol error ends the connection, and sets its `end_reason`.
@@ -197,7 +199,7 @@ class Replica(ReplicaState):
         else:
             self._serve_all(self, ((conversation, data),), self._receive)
 
-    def receive_all(self, arrivals: Iterable[tuple[Conversation, bytes]]) -> None:
+    def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Like `receive`, for several clients. Those with a session and no buffered input go straight to `serve`."""
         if self._serve_all is not None and self.outstanding_bytes <= self.outstanding_bytes_max:
             self._serve_all(self, arrivals, self._receive)
@@ -212,10 +214,10 @@ class Replica(ReplicaState):
             except ProtocolError as error:
                 conversation.end(str(error))
 
-    def _receive(self, conversation: Conversation, data: bytes) -> None:
+    def _receive(self, conversation: ClientConnection, data: bytes) -> None:
         requests.receive(self, conversation, data, self._serve)
 
-    def is_blocked(self, conversation: Conversation) -> bool:
+    def is_blocked(self, conversation: ClientConnection) -> bool:
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
         return requests.is_blocked(self, conversation)
 
@@ -295,7 +297,7 @@ class Replica(ReplicaState):
             if syncs.waiting or witness is not None or publishes_each:
                 for number, proposal in enumerate(proposals, segment.first_zxid):
                     syncs.complete_before(number)
-                    if isinstance(proposal.conversation, Conversation):
+                    if isinstance(proposal.conversation, ClientConnection):
                         answers.answer_syncs(self, proposal.conversation)
                     opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
                     if witness is None:

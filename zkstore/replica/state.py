@@ -17,7 +17,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
 from zkstore.replica.connection_memory import ConnectionMemory
-from zkstore.replica.conversation import Conversation, Word
+from zkstore.replica.conversation import ClientConnection, Word
 from zkstore.replica.figures import Figures
 from zkstore.replica.listings import Listings
 from zkstore.replica.local_sessions import LocalSessions
@@ -167,19 +167,19 @@ class ReplicaState:
         self.now_ms = now_ms
         self.time_ms = time_ms
         self.frame_bytes_max = settings.frame_bytes_max
-        self.watches: Watches[Conversation] = Watches()
+        self.watches: Watches[ClientConnection] = Watches()
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
-        self.stalled: dict[Conversation, None] = {}
+        self.stalled: dict[ClientConnection, None] = {}
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
         self.local_sessions = LocalSessions(settings.tick_ms)
-        self.by_session: dict[int, Conversation] = {}
-        self.pending_connections: dict[Conversation, ConnectRequest] = {}
+        self.by_session: dict[int, ClientConnection] = {}
+        self.pending_connections: dict[ClientConnection, ConnectRequest] = {}
         self.hold_until_ms = now_ms
-        self.held_for_switch: dict[Conversation, ConnectRequest] | None = None
-        self.conversations: dict[Conversation, None] = {}
-        self.ready: dict[Conversation, None] = {}
+        self.held_for_switch: dict[ClientConnection, ConnectRequest] | None = None
+        self.conversations: dict[ClientConnection, None] = {}
+        self.ready: dict[ClientConnection, None] = {}
         self.figures = Figures()
         self.long_requests = Arrivals()
         self.read_history: Callable[[Lookup], None] | None = None
@@ -197,7 +197,7 @@ class ReplicaState:
         self.pending_count = 0
         self.epoch_zxid = 0
         self.syncs = Syncs()
-        self.just_connected: dict[Conversation, None] = {}
+        self.just_connected: dict[ClientConnection, None] = {}
         self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
 
@@ -237,7 +237,7 @@ class ReplicaState:
         """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
 
-    def remove_connection(self, conversation: Conversation) -> None:
+    def remove_connection(self, conversation: ClientConnection) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.conversations.pop(conversation, None)
         self.figures.sent += conversation.sent

@@ -17,7 +17,7 @@ UNKNOWN_ZXID: Final = 1 << 63
 """The zxid of a sync that the leader has not replied to yet. It is larger than any real zxid."""
 
 
-class ConversationState(IntEnum):
+class ConnectionState(IntEnum):
     """The stages of a client connection. The module `connection` describes them."""
 
     HANDSHAKE = 0

@@ -21,12 +21,12 @@ from zkstore.model.acl import Acl, Identity
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.net.client_port import ClientPort
-from zkstore.net.connection import Connection
+from zkstore.net.connection import ClientSocket
 from zkstore.net.traffic import Traffic
 from zkstore.replica.clients import identification
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.member import StateMachine
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.server.figures import (
     TRACE_MASK,
     ConnectionFigures,
@@ -355,11 +355,11 @@ class ServerView:
         self._checkpoints.duration_ms.reset()
 
 
-def _connection(connection: Connection, time_ms: int, handshake_timeout_ms: int) -> ConnectionFigures:
+def _connection(connection: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionFigures:
     """Return a connection's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
     conversation = connection.conversation
     host, port = conversation.peer
-    is_idle = conversation.state in (ConversationState.HANDSHAKE, ConversationState.ENDED)
+    is_idle = conversation.state in (ConnectionState.HANDSHAKE, ConnectionState.ENDED)
     return ConnectionFigures(
         host=host,
         port=port,
@@ -373,7 +373,7 @@ def _connection(connection: Connection, time_ms: int, handshake_timeout_ms: int)
     )
 
 
-def _session(conversation: Conversation) -> SessionFigures:
+def _session(conversation: ClientConnection) -> SessionFigures:
     reply_count = max(1, conversation.sent)
     return SessionFigures(
         session_id=conversation.session_id,

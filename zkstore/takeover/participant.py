@@ -30,7 +30,7 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.net import locality
 from zkstore.replica import server_writes
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.storage.store import Store
 from zkstore.takeover import founding as foundings
@@ -138,7 +138,7 @@ class TakeoverParticipant:
 
     # --- requests from the command --------------------------------------------------------------------
 
-    def _word(self, conversation: Conversation, following: bytes) -> bytes | None:
+    def _word(self, conversation: ClientConnection, following: bytes) -> bytes | None:
         """Handle the four-letter word. See `replica.conversation.Word`. Raises ProtocolError."""
         message = succession_call.decode(following)
         return None if message is None else succession_call.answer(self._handle(message, conversation.peer[0]))

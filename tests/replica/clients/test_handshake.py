@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.world import World
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 
 
 @pytest.mark.parametrize(("asked_ms", "granted_ms"), [(30_000, 30_000), (1, 4_000), (-5, 4_000), (1 << 30, 40_000)])
@@ -25,7 +25,7 @@ def test_every_session_has_its_own_id_password_and_zxid(world: World) -> None:
 def test_the_answer_waits_for_the_disk(world: World) -> None:
     stranger = world.stranger()
     stranger.greet()
-    assert stranger.conversation.state == ConversationState.CONNECTING
+    assert stranger.conversation.state == ConnectionState.CONNECTING
     world.seal()
     assert stranger.frames() == []
     world.finish()

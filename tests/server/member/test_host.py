@@ -15,7 +15,7 @@ from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import Reply, create, greeting
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.server_alone import alone
@@ -117,7 +117,7 @@ class World:
         self.disk.threads.clear()
 
 
-def replies(conversation: Conversation) -> list[Reply]:
+def replies(conversation: ClientConnection) -> list[Reply]:
     data = b"".join(conversation.out)
     conversation.out.clear()
     conversation.out_bytes = 0

@@ -15,7 +15,7 @@ from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.replica.clients import reads
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.outstanding import Outstanding
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.segment import Segment
@@ -66,9 +66,9 @@ def _a_watch_that_fires_twice(patch: Patch) -> None:
 
 
 def _events_behind_the_answers(patch: Patch) -> None:
-    held: list[tuple[Conversation, Any]] = []
+    held: list[tuple[ClientConnection, Any]] = []
 
-    def tell(self: Conversation, *event: Any) -> None:
+    def tell(self: ClientConnection, *event: Any) -> None:
         held.append((self, event))
 
     def settle(self: MiniWorld, once: Callable[[MiniWorld], None] = MiniWorld.settle) -> None:
@@ -77,8 +77,8 @@ def _events_behind_the_answers(patch: Patch) -> None:
         held.clear()
         once(self)
 
-    original = Conversation.send_event
-    patch.setattr(Conversation, "send_event", tell)
+    original = ClientConnection.send_event
+    patch.setattr(ClientConnection, "send_event", tell)
     patch.setattr(MiniWorld, "settle", settle)
 
 
@@ -124,11 +124,11 @@ def _permissions_that_nobody_checks(patch: Patch) -> None:
 
 
 def _a_read_at_the_wrong_zxid(patch: Patch) -> None:
-    patch.setattr(Conversation, "reply", _answer_one_late(Conversation.reply))
+    patch.setattr(ClientConnection, "reply", _answer_one_late(ClientConnection.reply))
 
 
 def _answer_one_late(original: Any) -> Any:
-    def answer(self: Conversation, xid: int, zxid: int, code: int, body: bytes) -> None:
+    def answer(self: ClientConnection, xid: int, zxid: int, code: int, body: bytes) -> None:
         original(self, xid, max(zxid - 1, 0) if xid > 0 else zxid, code, body)
 
     return answer

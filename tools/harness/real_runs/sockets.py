@@ -21,7 +21,7 @@ _UNSENT_BYTES_MAX: Final = 16 << 20
 
 
 class SocketTransport:
-    """One connection to a server: a `clients.Connection`."""
+    """One connection to a server: a `clients.ClientSocket`."""
 
     def __init__(self, sockets: Sockets, address: tuple[str, int], ear: Ear) -> None:
         self._sockets = sockets
@@ -41,7 +41,7 @@ class SocketTransport:
         self._is_doomed = code not in (0, errno.EINPROGRESS)
 
     def send(self, data: bytes) -> None:
-        """See `clients.Connection`, also for what follows."""
+        """See `clients.ClientSocket`, also for what follows."""
         if not self.is_open:
             return
         self._unsent += data

@@ -1,6 +1,6 @@
 """The simulated network between clients and servers: byte streams that keep their order until they break.
 
-Towards the client a `Door` is a `clients.Connection`; towards the server, a number that the server's `Porch` is told
+Towards the client a `Door` is a `clients.ClientSocket`; towards the server, a number that the server's `Porch` is told
 of. While the way to a server is blocked, bytes wait, as TCP would send them again; nobody is told. A server that lost
 its power says nothing either: its clients find out by their own clocks, or when it is back and knows nothing of them.
 """
@@ -78,7 +78,7 @@ class Door:
         self.down = _Way()
 
     def send(self, data: bytes) -> None:
-        """See `clients.Connection`, also for what follows."""
+        """See `clients.ClientSocket`, also for what follows."""
         self._doors.put(self, self.up, data)
 
     def close(self) -> None:

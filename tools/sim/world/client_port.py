@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tools.sim.world.client_network import Doors
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.replica import Replica
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 
 _FIRST_PORT: Final = 1024
 _PORTS: Final = 60_000
@@ -25,9 +25,9 @@ class Guests:
     def __init__(self, doors: Doors, replica: Replica) -> None:
         self._doors = doors
         self._replica = replica
-        self._by_door: dict[int, Conversation] = {}
-        self._door_of: dict[Conversation, int] = {}
-        self._held: dict[Conversation, bytes] = {}
+        self._by_door: dict[int, ClientConnection] = {}
+        self._door_of: dict[ClientConnection, int] = {}
+        self._held: dict[ClientConnection, bytes] = {}
         self.held_bytes_max = 0
 
     def __len__(self) -> int:
@@ -77,28 +77,28 @@ class Guests:
                 if door is not None:
                     self._empty(door, conversation)
 
-    def _feed_held(self, conversation: Conversation) -> None:
+    def _feed_held(self, conversation: ClientConnection) -> None:
         self._replica.receive(conversation, self._held.pop(conversation))
         self._replica.ready[conversation] = None
 
-    def _empty(self, door: int, conversation: Conversation) -> None:
+    def _empty(self, door: int, conversation: ClientConnection) -> None:
         replica = self._replica
         self._send(door, conversation)
         while (
             conversation.paused
             and not replica.is_blocked(conversation)
-            and conversation.state == ConversationState.SERVING
+            and conversation.state == ConnectionState.SERVING
         ):
             replica.receive(conversation, b"")
             if not conversation.out:
                 break
             self._send(door, conversation)
-        if conversation.state == ConversationState.ENDED:
+        if conversation.state == ConnectionState.ENDED:
             del self._by_door[door], self._door_of[conversation]
             self._held.pop(conversation, None)
             self._doors.hang_up(door)
 
-    def _send(self, door: int, conversation: Conversation) -> None:
+    def _send(self, door: int, conversation: ClientConnection) -> None:
         if conversation.out:
             data = b"".join(conversation.out)
             conversation.out.clear()

@@ -20,10 +20,10 @@ from zkstore.model.integers import pack_int32
 from zkstore.replica.clients import events
 from zkstore.replica.clients.history_request import Recall
 from zkstore.replica.clients.reads import READS
-from zkstore.replica.conversation import REPLY, REPLY_BYTES, Conversation
+from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState, Deferred, PendingSync
+from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import Opcode
@@ -34,14 +34,14 @@ _GET_EPHEMERALS: Final = Opcode.GET_EPHEMERALS
 _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
-_ENDED: Final = ConversationState.ENDED
+_ENDED: Final = ConnectionState.ENDED
 _COPIED_BYTES_MAX: Final = 1 << 13  # The fast path copies records up to this size into the reply.
 
 TOO_LATE: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
 
 
-def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, body: Reader) -> None:
+def answer_read(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
     """Serve a request that does not change the tree, and send the reply."""
     zxid = replica.tree.zxid
     read = READS.get(opcode)
@@ -72,7 +72,7 @@ def answer_read(replica: ReplicaState, conversation: Conversation, xid: int, opc
 
 
 def answer_proposal(
-    replica: ReplicaState, conversation: Conversation, proposal: Proposal, zxid: int, code: int, body: bytes
+    replica: ReplicaState, conversation: ClientConnection, proposal: Proposal, zxid: int, code: int, body: bytes
 ) -> None:
     """Reply to a write that has been applied, and then to the reads that were queued behind it."""
     if conversation.state is _ENDED:
@@ -88,7 +88,7 @@ def answer_proposal(
 
 
 def _record_write_stats(
-    replica: ReplicaState, conversation: Conversation, zxid: int, now_ms: int, latency_ms: int
+    replica: ReplicaState, conversation: ClientConnection, zxid: int, now_ms: int, latency_ms: int
 ) -> None:
     """Update the statistics of the four-letter words for one completed write."""
     conversation.last_zxid = zxid
@@ -100,7 +100,7 @@ def _record_write_stats(
     replica.figures.note_updates(1, latency_ms)
 
 
-def answer_sync(replica: ReplicaState, conversation: Conversation, sync: PendingSync) -> None:
+def answer_sync(replica: ReplicaState, conversation: ClientConnection, sync: PendingSync) -> None:
     """Reply to a sync that has nothing left to wait for."""
     if conversation.state is _ENDED or sync.is_complete:
         return
@@ -112,13 +112,13 @@ def answer_sync(replica: ReplicaState, conversation: Conversation, sync: Pending
     answer_deferred(replica, conversation)
 
 
-def answer_syncs(replica: ReplicaState, conversation: Conversation) -> None:
+def answer_syncs(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Reply to all syncs at the head of the queue. They must have nothing left to wait for."""
     while conversation.waiting and isinstance(conversation.waiting[0], PendingSync):
         answer_sync(replica, conversation, conversation.waiting[0])
 
 
-def defer(replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, body: bytes) -> None:
+def defer(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
     """Queue a read behind this connection's outstanding writes. `requests.serve` inlines this for getData."""
     answer_bytes = 0
     if opcode in _LISTINGS:
@@ -157,7 +157,7 @@ def written_bytes(replica: ReplicaState) -> int:
     return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
 
 
-def answer_deferred(replica: ReplicaState, conversation: Conversation) -> None:
+def answer_deferred(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting, tree = conversation.waiting, replica.tree
     tree.flush_counts()

@@ -12,9 +12,9 @@ from typing import Final
 from zkstore import limits
 from zkstore.model.sessions import negotiate
 from zkstore.replica.clients.identification import has_proved_enough
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.jute import buffer
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest, ConnectResponse
@@ -26,7 +26,7 @@ CREATION: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
 """The body of a forwarded createSession: the timeout in ms, and the password."""
 
 
-def connect(replica: ReplicaState, conversation: Conversation, request: ConnectRequest) -> None:
+def connect(replica: ReplicaState, conversation: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest. The checks run in ZooKeeper's order.
 
     Unlike in ZooKeeper, a request with the wrong password does not disconnect the session's client. Session ids are not
@@ -82,7 +82,9 @@ def pack_creation(timeout_ms: int, password: bytes) -> bytes:
     return CREATION.pack(timeout_ms, password)
 
 
-def admit(replica: ReplicaState, conversation: Conversation, session_id: int, timeout_ms: int, password: bytes) -> None:
+def admit(
+    replica: ReplicaState, conversation: ClientConnection, session_id: int, timeout_ms: int, password: bytes
+) -> None:
     """Attach a new or resumed session to the connection, and send the ConnectResponse.
 
     Requests that arrived in the meantime are processed next.
@@ -96,7 +98,7 @@ def admit(replica: ReplicaState, conversation: Conversation, session_id: int, ti
     conversation.timeout_ms = timeout_ms
     replica.role.on_identified(conversation)
     conversation.state = (
-        ConversationState.SERVING if has_proved_enough(replica, conversation) else ConversationState.AUTHENTICATING
+        ConnectionState.SERVING if has_proved_enough(replica, conversation) else ConnectionState.AUTHENTICATING
     )
     conversation.last_opcode, conversation.last_xid = Opcode.CREATE_SESSION, 0
     conversation.last_zxid, conversation.last_response_ms = replica.tree.zxid, replica.now_ms
@@ -104,13 +106,13 @@ def admit(replica: ReplicaState, conversation: Conversation, session_id: int, ti
     replica.just_connected[conversation] = None
 
 
-def refuse(replica: ReplicaState, conversation: Conversation) -> None:
+def refuse(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
     _respond(replica, conversation, ConnectResponse(0, 0, 0, bytes(limits.PASSWORD_BYTES), False))
     conversation.end(None)
 
 
-def _respond(replica: ReplicaState, conversation: Conversation, response: ConnectResponse) -> None:
+def _respond(replica: ReplicaState, conversation: ClientConnection, response: ConnectResponse) -> None:
     read_only = replica.role.is_read_only if conversation.wants_read_only_byte else None
     conversation.send_frame(buffer(response._replace(read_only=read_only).encode()))
 
@@ -118,7 +120,7 @@ def _respond(replica: ReplicaState, conversation: Conversation, response: Connec
 # --- local sessions ---------------------------------------------------------------------------------
 
 
-def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: int) -> None:
+def _open_local(replica: ReplicaState, conversation: ClientConnection, timeout_ms: int) -> None:
     if replica.is_memory_tight and len(replica.local_sessions) > len(replica.conversations) + _ABANDONED_MAX:
         conversation.end(NO_MEMORY)
         return
@@ -128,7 +130,9 @@ def _open_local(replica: ReplicaState, conversation: Conversation, timeout_ms: i
     admit(replica, conversation, session_id, timeout_ms, password)
 
 
-def _resume_local(replica: ReplicaState, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+def _resume_local(
+    replica: ReplicaState, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int
+) -> None:
     """Resume a local session if the password is correct, and refuse the client otherwise."""
     password = replica.local_sessions.password(request.session_id)
     if password is None or request.password != password:

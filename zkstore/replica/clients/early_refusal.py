@@ -10,7 +10,7 @@ from __future__ import annotations
 from zkstore.errors import InvalidAclError, NoAuthError, RequestError, TruncatedRecordError
 from zkstore.model import acl as acls
 from zkstore.model import paths
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
@@ -20,7 +20,7 @@ from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, Se
 
 
 def refuse(
-    replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+    replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> bool:
     """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
     try:
@@ -36,7 +36,7 @@ def refuse(
     return code != 0
 
 
-def _error_code(replica: ReplicaState, conversation: Conversation, opcode: int, body: Reader) -> int:
+def _error_code(replica: ReplicaState, conversation: ClientConnection, opcode: int, body: Reader) -> int:
     """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
     requested_acl = None
     if opcode in (Opcode.CREATE, Opcode.CREATE2):

@@ -13,9 +13,9 @@ from typing import Final
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.responses import event_frame
 
 # The one-shot watches that each type of event consumes.
@@ -28,7 +28,7 @@ _CONSUMED_WATCHES: Final = {
 _NO_ZXID: Final = -1
 
 
-def hears(replica: ReplicaState, conversation: Conversation, acl: tuple[Acl, ...]) -> bool:
+def hears(replica: ReplicaState, conversation: ClientConnection, acl: tuple[Acl, ...]) -> bool:
     """Return whether the connection may receive events for a znode with this ACL."""
     return replica.allows(acl, acls.READ, conversation.identities)
 
@@ -41,7 +41,7 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
                 _withhold_one(watcher, (kind, path), event_type, acl)
 
 
-def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: EventType, path: bytes) -> None:
+def tell_missed(replica: ReplicaState, conversation: ClientConnection, event_type: EventType, path: bytes) -> None:
     """Send or withhold an event that happened while the client was disconnected.
 
     A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
@@ -56,9 +56,9 @@ def tell_missed(replica: ReplicaState, conversation: Conversation, event_type: E
 
 
 def _withhold_one(
-    conversation: Conversation, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
+    conversation: ClientConnection, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
 ) -> None:
-    if conversation.state is ConversationState.ENDED:
+    if conversation.state is ConnectionState.ENDED:
         return  # It has just been closed to free memory for another connection.
     forget(conversation, key)
     conversation.withheld[key] = event_type, acl
@@ -66,7 +66,7 @@ def _withhold_one(
     conversation.account_memory(size)
 
 
-def forget(conversation: Conversation, key: tuple[WatchKind, bytes]) -> None:
+def forget(conversation: ClientConnection, key: tuple[WatchKind, bytes]) -> None:
     """Drop a withheld event, if there is one."""
     kept = conversation.withheld.pop(key, None)
     if kept is not None:
@@ -78,7 +78,7 @@ def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
     return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 
 
-def release(replica: ReplicaState, conversation: Conversation) -> None:
+def release(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Send the withheld events that the connection may receive now that it has a new identity."""
     withheld = conversation.withheld
     due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted event serves both a data watch and a child watch.
@@ -90,7 +90,7 @@ def release(replica: ReplicaState, conversation: Conversation) -> None:
         conversation.send_event(event_frame(event_type, path, _NO_ZXID))
 
 
-def withheld_watches(conversation: Conversation, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:
+def withheld_watches(conversation: ClientConnection, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:
     """Return the keys of `ClientConnection.withheld` that match a checkWatches or removeWatches of this kind."""
     meant = [(each, path) for each in (WatchKind.DATA, WatchKind.CHILDREN) if kind in (each, WatchKind.ANY)]
     return [key for key in meant if key in conversation.withheld]

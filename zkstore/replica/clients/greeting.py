@@ -10,9 +10,9 @@ from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.replica.clients import newcomers
 from zkstore.replica.clients.identification import authenticate, has_proved_enough, negotiate_sasl
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest
@@ -25,7 +25,7 @@ LOGIN_AT: Final = 11
 """The offset of the lowest byte of the first frame's opcode."""
 
 
-def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
+def greet(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
     """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
     if len(data) < 4:
         conversation.inbox = data
@@ -53,7 +53,7 @@ def greet(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
     newcomers.connect(replica, conversation, request)
 
 
-def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
+def prove(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
     """Process auth and sasl packets until the client is logged in, and keep any further bytes in `inbox`.
 
     Any other request closes the connection. Raises ProtocolError.
@@ -82,10 +82,10 @@ def prove(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         else:
             negotiate_sasl(replica, conversation, xid, body)
         data = data[stop:]
-        if conversation.state != ConversationState.AUTHENTICATING:
+        if conversation.state != ConnectionState.AUTHENTICATING:
             return
         if has_proved_enough(replica, conversation):
-            conversation.state = ConversationState.SERVING
+            conversation.state = ConnectionState.SERVING
             break
     conversation.inbox = data
 
@@ -107,7 +107,7 @@ def _frame_limit(replica: ReplicaState) -> int:
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 
-def _count_packet(replica: ReplicaState, conversation: Conversation) -> None:
+def _count_packet(replica: ReplicaState, conversation: ClientConnection) -> None:
     conversation.received += 1
     replica.figures.received += 1
     replica.figures.handshake_packets += 1

@@ -7,9 +7,9 @@ it. That includes pings, so `keep_alive` sends unsolicited ping replies in the m
 from __future__ import annotations
 
 from zkstore.model.acl import Identity
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.opcodes import XID_PING
 
 
@@ -18,7 +18,7 @@ class Recall:
 
     __slots__ = ("body", "conversation", "identities", "replica", "xid")
 
-    def __init__(self, replica: ReplicaState, conversation: Conversation, xid: int, body: bytes) -> None:
+    def __init__(self, replica: ReplicaState, conversation: ClientConnection, xid: int, body: bytes) -> None:
         self.replica = replica
         self.conversation = conversation
         self.xid = xid
@@ -29,7 +29,7 @@ class Recall:
     def is_wanted(self) -> bool:
         """Whether the client is still waiting for the reply."""
         waiting = self.conversation.waiting
-        return self.conversation.state is not ConversationState.ENDED and bool(waiting) and waiting[0] is self
+        return self.conversation.state is not ConnectionState.ENDED and bool(waiting) and waiting[0] is self
 
     def begin(self) -> None:
         """Hand the request to the server. All earlier requests of the connection have been replied to."""
@@ -49,7 +49,7 @@ class Recall:
             self.conversation.reply(self.xid, self.replica.tree.zxid, code, body)
 
 
-def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes) -> None:
+def ask(replica: ReplicaState, conversation: ClientConnection, xid: int, body: bytes) -> None:
     """Queue a history request, and pause the connection until it is replied to."""
     request = Recall(replica, conversation, xid, body)
     conversation.waiting.append(request)
@@ -59,6 +59,6 @@ def ask(replica: ReplicaState, conversation: Conversation, xid: int, body: bytes
         request.begin()
 
 
-def is_under_way(conversation: Conversation) -> bool:
+def is_under_way(conversation: ClientConnection) -> bool:
     """Return whether the connection is waiting for a history request."""
     return bool(conversation.waiting) and type(conversation.waiting[-1]) is Recall

@@ -15,7 +15,7 @@ from zkstore.model import distinguished_name
 from zkstore.model.acl import Identity
 from zkstore.model.escaping import quoted
 from zkstore.replica.clients import events
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.sasl import Exchange
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
@@ -58,7 +58,7 @@ def _check_limits(identities: Sequence[Identity]) -> Sequence[Identity]:
 # --- on a connection --------------------------------------------------------------------------------
 
 
-def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
+def authenticate(replica: ReplicaState, conversation: ClientConnection, xid: int, body: Reader) -> None:
     """Process an auth packet. A failure closes the connection."""
     packet = AuthPacket.decode(body)
     if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in conversation.identities):
@@ -81,7 +81,7 @@ def authenticate(replica: ReplicaState, conversation: Conversation, xid: int, bo
     events.release(replica, conversation)  # This follows the reply, which some clients expect as the very next frame.
 
 
-def _check_ensemble_name(replica: ReplicaState, conversation: Conversation, xid: int, name: bytes) -> None:
+def _check_ensemble_name(replica: ReplicaState, conversation: ClientConnection, xid: int, name: bytes) -> None:
     """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
     names = replica.settings.ensemble_names
     is_compared = bool(name and names)
@@ -94,7 +94,7 @@ def _check_ensemble_name(replica: ReplicaState, conversation: Conversation, xid:
     conversation.reply(xid, 0, 0, b"")
 
 
-def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, body: Reader) -> None:
+def negotiate_sasl(replica: ReplicaState, conversation: ClientConnection, xid: int, body: Reader) -> None:
     """Process one step of a SASL exchange. A null token tells the client that it is not logged in."""
     token = SaslPacket.decode(body).token
     if token is None:
@@ -129,7 +129,7 @@ def negotiate_sasl(replica: ReplicaState, conversation: Conversation, xid: int, 
         events.release(replica, conversation)
 
 
-def recognise(replica: ReplicaState, conversation: Conversation, certificate: bytes) -> None:
+def recognise(replica: ReplicaState, conversation: ClientConnection, certificate: bytes) -> None:
     """Add the identities of a trusted client certificate (DER). Raise ProtocolError if it is unusable."""
     try:
         identify(replica, conversation, prove_certificate(replica.settings, certificate))
@@ -137,7 +137,7 @@ def recognise(replica: ReplicaState, conversation: Conversation, certificate: by
         raise ProtocolError(f"the certificate's subject is refused: {error.reason}") from None
 
 
-def identify(replica: ReplicaState, conversation: Conversation, proved: Iterable[Identity]) -> None:
+def identify(replica: ReplicaState, conversation: ClientConnection, proved: Iterable[Identity]) -> None:
     """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
     conversation.identities = tuple(_check_limits(list(dict.fromkeys([*conversation.identities, *proved]))))
     conversation.identities_bytes = identities_bytes(conversation.identities)
@@ -150,6 +150,6 @@ def _outcome(error: AuthFailedError) -> str:
     return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
 
 
-def has_proved_enough(replica: ReplicaState, conversation: Conversation) -> bool:
+def has_proved_enough(replica: ReplicaState, conversation: ClientConnection) -> bool:
     """Return whether the client satisfies the server's authentication requirement, if there is one."""
     return conversation.is_preauthenticated or replica.settings.is_authenticated(conversation.identities)

@@ -12,9 +12,9 @@ have to be established again.
 from __future__ import annotations
 
 from zkstore.replica.clients import connecting
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState
+from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.records import ConnectRequest
 
 
@@ -49,15 +49,15 @@ def _release_held(replica: ReplicaState) -> None:
             connect(replica, conversation, request)
 
 
-def connect(replica: ReplicaState, conversation: Conversation, request: ConnectRequest) -> None:
+def connect(replica: ReplicaState, conversation: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
     if are_held(replica):
-        conversation.state = ConversationState.CONNECTING
+        conversation.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
             replica.held_for_switch[conversation] = request
     else:
         connecting.connect(replica, conversation, request)
-    if conversation.state == ConversationState.CONNECTING:
+    if conversation.state == ConnectionState.CONNECTING:
         replica.pending_connections[conversation] = request
 
 

@@ -32,7 +32,7 @@ from zkstore.model.stat import STAT_BYTES
 from zkstore.model.watches import WATCH_BYTES, EventType
 from zkstore.replica import listings
 from zkstore.replica.clients import events
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -50,7 +50,7 @@ from zkstore.wire.records import (
 from zkstore.wire.responses import ClientInfo, WhoAmIResponse
 
 
-def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def exists(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve exists. A watch is set even if the znode does not exist."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
@@ -69,7 +69,7 @@ def exists(replica: ReplicaState, conversation: Conversation, body: Reader) -> b
     return stat_bytes_of(record)
 
 
-def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_data(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve getData. The record already starts with the encoded response."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
@@ -80,7 +80,7 @@ def get_data(replica: ReplicaState, conversation: Conversation, body: Reader) ->
     return record[: image_end(record)]
 
 
-def get_children(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_children(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve getChildren. The names are in order of creation."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
@@ -88,7 +88,7 @@ def get_children(replica: ReplicaState, conversation: Conversation, body: Reader
     return _children(replica, conversation, path, watch=watch)
 
 
-def get_children2(replica: ReplicaState, conversation: Conversation, body: Reader) -> tuple[bytes, bytes]:
+def get_children2(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> tuple[bytes, bytes]:
     """Serve getChildren2, which returns the names and the Stat."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
@@ -96,7 +96,7 @@ def get_children2(replica: ReplicaState, conversation: Conversation, body: Reade
     return _children(replica, conversation, path, watch=watch), stat_bytes_of(record)
 
 
-def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_acl(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve getACL. Without the ADMIN permission, the client sees digests with their secret part redacted."""
     path = _path(PathRequest.decode(body).path)
     record = replica.tree.records.get(path)
@@ -112,14 +112,14 @@ def get_acl(replica: ReplicaState, conversation: Conversation, body: Reader) -> 
     return answer
 
 
-def sync(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def sync(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve sync, which echoes its path without checking it."""
     if replica.role.is_read_only:
         raise NotReadOnlyError
     return jute.buffer(PathRequest.decode(body).path)
 
 
-def get_all_children_number(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_all_children_number(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
     path = _path(PathRequest.decode(body).path)
     _readable_record(replica, conversation, path)
@@ -139,7 +139,7 @@ def get_all_children_number(replica: ReplicaState, conversation: Conversation, b
     return pack_int32(count)
 
 
-def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def get_ephemerals(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(conversation.session_id, ())
@@ -147,13 +147,13 @@ def get_ephemerals(replica: ReplicaState, conversation: Conversation, body: Read
     return listings.encode(found, 0, partial(_reserve_reply, replica, conversation, prefix))
 
 
-def who_am_i(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def who_am_i(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve whoAmI: list the identities of this connection."""
     infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in conversation.identities]
     return WhoAmIResponse(tuple(infos)).encode()
 
 
-def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def multi_read(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
     results = io.BytesIO()
     size = granted = 0
@@ -179,7 +179,7 @@ def multi_read(replica: ReplicaState, conversation: Conversation, body: Reader) 
 # --- watches --------------------------------------------------------------------------------------
 
 
-def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def set_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
     _reserve_watches(conversation, request[1:])
@@ -187,7 +187,7 @@ def set_watches(replica: ReplicaState, conversation: Conversation, body: Reader)
     return b""
 
 
-def set_watches2(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def set_watches2(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
@@ -200,7 +200,7 @@ def set_watches2(replica: ReplicaState, conversation: Conversation, body: Reader
     return b""
 
 
-def _set_watches(replica: ReplicaState, conversation: Conversation, request: SetWatches) -> None:
+def _set_watches(replica: ReplicaState, conversation: ClientConnection, request: SetWatches) -> None:
     tree, watches, seen_zxid = replica.tree, replica.watches, request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
@@ -230,7 +230,7 @@ def _set_watches(replica: ReplicaState, conversation: Conversation, request: Set
         events.tell_missed(replica, conversation, event_type, path)
 
 
-def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def add_watch(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve addWatch. The path is not checked, and the response is an error code of 0."""
     request = AddWatchRequest.decode(body)
     path = _path(request.path)
@@ -241,7 +241,7 @@ def add_watch(replica: ReplicaState, conversation: Conversation, body: Reader) -
     return pack_int32(0)
 
 
-def check_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def check_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve checkWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watch_path(request.path)
@@ -251,7 +251,7 @@ def check_watches(replica: ReplicaState, conversation: Conversation, body: Reade
     return b""
 
 
-def remove_watches(replica: ReplicaState, conversation: Conversation, body: Reader) -> bytes:
+def remove_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
     """Serve removeWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watch_path(request.path)
@@ -279,7 +279,7 @@ def _watch_path(path: bytes | None) -> bytes:
     return b"" if path is None else _path(path)
 
 
-def _readable_record(replica: ReplicaState, conversation: Conversation, path: bytes) -> bytes:
+def _readable_record(replica: ReplicaState, conversation: ClientConnection, path: bytes) -> bytes:
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
@@ -287,13 +287,13 @@ def _readable_record(replica: ReplicaState, conversation: Conversation, path: by
     return record
 
 
-def _check_read_acl(replica: ReplicaState, conversation: Conversation, path: bytes) -> None:
+def _check_read_acl(replica: ReplicaState, conversation: ClientConnection, path: bytes) -> None:
     extras = replica.tree.special.get(path)
     if extras is not None and not replica.allows(extras.acl, acls.READ, conversation.identities):
         raise NoAuthError(path)
 
 
-def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, *, watch: bool = False) -> bytes:
+def _children(replica: ReplicaState, conversation: ClientConnection, parent: bytes, *, watch: bool = False) -> bytes:
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         _reserve_watch(conversation, parent)
@@ -304,12 +304,12 @@ def _children(replica: ReplicaState, conversation: Conversation, parent: bytes, 
     return answer
 
 
-def _reserve_watch(conversation: Conversation, path: bytes) -> None:
+def _reserve_watch(conversation: ClientConnection, path: bytes) -> None:
     if not conversation.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
 
 
-def _reserve_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]]) -> None:
+def _reserve_watches(conversation: ClientConnection, lists: Iterable[Sequence[bytes]]) -> None:
     """Reserve memory for restored watches, or close the connection.
 
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
@@ -320,13 +320,13 @@ def _reserve_watches(conversation: Conversation, lists: Iterable[Sequence[bytes]
         raise SystemFailureError
 
 
-def _reserve_reply(replica: ReplicaState, conversation: Conversation, path: bytes, size: int) -> None:
+def _reserve_reply(replica: ReplicaState, conversation: ClientConnection, path: bytes, size: int) -> None:
     """Check the size limit, and reserve memory, before a long reply is built."""
     _check_reply_size(replica, path, size)
     _reserve_memory(conversation, size, is_lasting=False)
 
 
-def _reserve_memory(conversation: Conversation, size: int, *, is_lasting: bool) -> None:
+def _reserve_memory(conversation: ClientConnection, size: int, *, is_lasting: bool) -> None:
     if not conversation.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 
@@ -338,7 +338,7 @@ def _check_reply_size(replica: ReplicaState, path: bytes, size: int) -> None:
         raise AnswerTooLargeError(path, size, size_max)
 
 
-READS: Final[dict[int, Callable[[ReplicaState, Conversation, Reader], bytes | tuple[bytes, ...]]]] = {
+READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], bytes | tuple[bytes, ...]]]] = {
     Opcode.EXISTS: exists,
     Opcode.GET_DATA: get_data,
     Opcode.GET_CHILDREN: get_children,

@@ -18,10 +18,10 @@ from zkstore.errors import ProtocolError
 from zkstore.replica.clients import history_request, requests
 from zkstore.replica.clients.answers import TOO_LATE, answer_read
 from zkstore.replica.clients.greeting import LOGINS
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState, Deferred
+from zkstore.replica.waiting import ConnectionState, Deferred
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import Opcode
 
@@ -61,7 +61,7 @@ class RequestThrottle:
     """One replica's throttle. The requests' bytes are kept in `ClientConnection.throttled`."""
 
     def __init__(self, replica: ReplicaState, request_limits: RequestLimits) -> None:
-        self.queue: Turns[Conversation] = Turns(request_limits)
+        self.queue: Turns[ClientConnection] = Turns(request_limits)
         self._replica = replica
 
     @property
@@ -69,12 +69,12 @@ class RequestThrottle:
         """Whether a new request may be executed immediately."""
         return self.queue.is_open(self._replica.role.outstanding_count)
 
-    def enqueue(self, conversation: Conversation) -> None:
+    def enqueue(self, conversation: ClientConnection) -> None:
         """Queue one request of this connection."""
         self._replica.figures.requests_queued += 1
         self.queue.enqueue(conversation, self._replica.now_ms)
 
-    def serve(self, replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
+    def serve(self, replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
         """Wrap `requests.serve`, and queue the requests that may not be executed yet."""
         at = 0
         while len(data) - at >= _HEAD.size:
@@ -89,7 +89,7 @@ class RequestThrottle:
                 conversation.throttled_bytes += stop - at
                 self.enqueue(conversation)
             at = stop
-            if conversation.state != ConversationState.SERVING:
+            if conversation.state != ConnectionState.SERVING:
                 return
             if requests.is_blocked(replica, conversation):
                 conversation.paused = True
@@ -107,13 +107,13 @@ class RequestThrottle:
                 self._admit(conversation, waited_ms)
                 replica.ready[conversation] = None  # The network layer then checks whether to resume reading.
 
-    def _admit(self, conversation: Conversation, waited_ms: int) -> None:
+    def _admit(self, conversation: ClientConnection, waited_ms: int) -> None:
         """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
         replica, request_limits = self._replica, self.queue.limits
         replica.figures.throttle_wait_ms.add(waited_ms)
         frame = conversation.throttled.pop(0)
         conversation.throttled_bytes -= len(frame)
-        if conversation.state != ConversationState.SERVING:
+        if conversation.state != ConnectionState.SERVING:
             return
         if history_request.is_under_way(conversation):
             # Put the queued requests back, to be read again in order after the history request.
@@ -134,11 +134,11 @@ class RequestThrottle:
                 requests.serve(replica, conversation, frame)
             except ProtocolError as error:
                 conversation.end(str(error))
-            if conversation.state == ConversationState.SERVING:
+            if conversation.state == ConnectionState.SERVING:
                 conversation.inbox = rest
                 conversation.paused = conversation.paused or bool(rest)
 
-    def _refuse(self, conversation: Conversation, xid: int) -> None:
+    def _refuse(self, conversation: ClientConnection, xid: int) -> None:
         """Reply with ThrottledOpError, after the replies to this connection's earlier requests."""
         if conversation.waiting:
             conversation.waiting.append(Deferred(xid, TOO_LATE, b"", conversation.identities))

@@ -21,9 +21,9 @@ from zkstore.replica.clients.answers import TOO_LATE, answer_read, defer, writte
 from zkstore.replica.clients.greeting import LOGIN_AT, LOGINS, frame_length_complaint
 from zkstore.replica.clients.history_request import Recall
 from zkstore.replica.clients.identification import authenticate, negotiate_sasl
-from zkstore.replica.conversation import REPLY, Conversation
+from zkstore.replica.conversation import REPLY, ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState, Deferred
+from zkstore.replica.waiting import ConnectionState, Deferred
 from zkstore.wire.history import HISTORY
 from zkstore.wire.jute import Reader
 from zkstore.wire.mirror import MIRROR, MirrorRequest
@@ -48,11 +48,11 @@ BACKPRESSURE_INTERVAL: Final = 16
 LARGE_BYTES: Final = 1 << 13
 
 # Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
-_HANDSHAKE: Final = ConversationState.HANDSHAKE
-_CONNECTING: Final = ConversationState.CONNECTING
-_AUTHENTICATING: Final = ConversationState.AUTHENTICATING
-_SERVING: Final = ConversationState.SERVING
-_ENDED: Final = ConversationState.ENDED
+_HANDSHAKE: Final = ConnectionState.HANDSHAKE
+_CONNECTING: Final = ConnectionState.CONNECTING
+_AUTHENTICATING: Final = ConnectionState.AUTHENTICATING
+_SERVING: Final = ConnectionState.SERVING
+_ENDED: Final = ConnectionState.ENDED
 _GET_DATA: Final = int(Opcode.GET_DATA)
 _SET_DATA: Final = int(Opcode.SET_DATA)
 _FAST_PATH_WRITES: Final = frozenset(map(int, (Opcode.SET_DATA, *PLAIN_CREATES)))
@@ -63,11 +63,11 @@ _AUTH: Final = Opcode.AUTH
 _SASL: Final = Opcode.SASL
 _SYNC: Final = Opcode.SYNC
 
-Serve = Callable[[ReplicaState, Conversation, bytes], None]
+Serve = Callable[[ReplicaState, ClientConnection, bytes], None]
 """The type of `serve`, and of the request throttle that can wrap it."""
 
 
-def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
+def is_blocked(replica: ReplicaState, conversation: ClientConnection) -> bool:
     """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
     waiting = conversation.waiting
     conversation.account_memory()  # The hot loops queue requests and replies without accounting for them, so catch up here.
@@ -85,7 +85,7 @@ def is_blocked(replica: ReplicaState, conversation: Conversation) -> bool:
     )
 
 
-def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serve: Serve) -> None:
+def receive(replica: ReplicaState, conversation: ClientConnection, data: bytes, serve: Serve) -> None:
     """Dispatch a client's bytes according to the connection's state. See `Replica.receive`."""
     if conversation.inbox:
         if conversation.long_request is not None:
@@ -117,7 +117,7 @@ def receive(replica: ReplicaState, conversation: Conversation, data: bytes, serv
         conversation.end(str(error))
 
 
-def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> None:
+def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
     """Serve the requests of a client that has a session. Raises ProtocolError.
 
     This is the hot loop of the read path. A plain getData costs one `unpack` (frame length, xid, opcode and path
@@ -252,7 +252,7 @@ def serve(replica: ReplicaState, conversation: Conversation, data: bytes) -> Non
         raise ProtocolError(frame_error)
 
 
-def _stall_if_overloaded(replica: ReplicaState, conversation: Conversation, opcode: int, length: int) -> bool:
+def _stall_if_overloaded(replica: ReplicaState, conversation: ClientConnection, opcode: int, length: int) -> bool:
     """Decide whether a request has to wait because too many bytes of writes are outstanding, and pause it if so.
 
     Only writes wait, and each client may still have one small write. A request throttle uses its own queue instead.
@@ -267,7 +267,7 @@ def _stall_if_overloaded(replica: ReplicaState, conversation: Conversation, opco
 
 
 def _execute(
-    replica: ReplicaState, conversation: Conversation, xid: int, opcode: int, data: bytes, start: int, stop: int
+    replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> None:
     """Execute one request by the general path. Its body is data[start:stop]."""
     operations = replica.figures.operations
@@ -276,7 +276,7 @@ def _execute(
         conversation.reply(XID_PING, replica.tree.zxid, 0, b"")
     elif opcode in WRITES:
         if opcode == _CLOSE_SESSION:
-            conversation.state = ConversationState.CLOSING
+            conversation.state = ConnectionState.CLOSING
             if conversation.is_local:
                 _close_local(replica, conversation, xid)
                 return
@@ -302,7 +302,7 @@ def _execute(
             answer_read(replica, conversation, xid, opcode, Reader(data, start, stop))
 
 
-def _close_local(replica: ReplicaState, conversation: Conversation, xid: int) -> None:
+def _close_local(replica: ReplicaState, conversation: ClientConnection, xid: int) -> None:
     """Close a local session immediately. The reply follows those to earlier requests."""
     replica.local_sessions.remove(conversation.session_id)
     if conversation.waiting:

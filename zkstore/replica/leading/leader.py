@@ -62,7 +62,7 @@ from zkstore.model.txns import (
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
 from zkstore.replica.clients.answers import answer_proposal, answer_sync, answer_syncs
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
@@ -73,7 +73,7 @@ from zkstore.replica.outstanding import GONE, NEW_ZNODE
 from zkstore.replica.proposal import OPERATION_BYTES, Asker, Proposal, Remote
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConversationState, PendingSync, Waiting
+from zkstore.replica.waiting import ConnectionState, PendingSync, Waiting
 from zkstore.wire import jute, segment, versions
 from zkstore.wire.jute import Reader
 from zkstore.wire.messages import (
@@ -273,7 +273,7 @@ class Leading:
             self._delete_excess_ephemerals(requester.session_id)
         elif (
             requester.is_local
-            and isinstance(requester, Conversation)
+            and isinstance(requester, ClientConnection)
             and self.replica.settings.local_sessions_upgrading
         ):
             raw = body.fixed(body.remaining)
@@ -571,7 +571,7 @@ class Leading:
                 replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
-        if not isinstance(conversation, Conversation):
+        if not isinstance(conversation, ClientConnection):
             return  # The requester is a learner, whose link is being closed, or there is none.
         if isinstance(txn, CreateSessionTxn | CloseSessionTxn):
             conversation.end("the disk is full: no session can be opened or closed")
@@ -585,7 +585,7 @@ class Leading:
 
     # --- syncs ------------------------------------------------------------------------------------
 
-    def sync(self, conversation: Conversation, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
         sync = PendingSync(self._newest_zxid, False, partial(answer_sync, self.replica, conversation), xid, body)
         return sync if self._queue_if_needed(sync) else None
@@ -703,28 +703,28 @@ class Leading:
             session_id, replica.now_ms
         )
 
-    def open_session(self, conversation: Conversation, timeout_ms: int) -> None:
+    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
         session_id = connecting.new_id(self.replica)
         if not self._has_room_for(session_id, conversation):
             conversation.end(connecting.NO_MEMORY)
             return
         self.log_origin(session_id, conversation)
-        conversation.state = ConversationState.CONNECTING
+        conversation.state = ConnectionState.CONNECTING
         self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
 
     def _has_room_for(self, session_id: int, requester: Asker) -> bool:
         reserve = self._memory_limit.reserve
         return reserve is None or reserve.admit_session(session_id, requester)
 
-    def resume_session(self, conversation: Conversation, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
         replica, session_id, password = self.replica, request.session_id, request.password or b""
-        conversation.state = ConversationState.CONNECTING
+        conversation.state = ConnectionState.CONNECTING
 
         def tell(granted_ms: int) -> None:
             """Reply to the client with the session's timeout, or refuse it if that is 0."""
-            if conversation.state != ConversationState.CONNECTING:
+            if conversation.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
                 connecting.admit(replica, conversation, session_id, granted_ms, password)
@@ -733,7 +733,7 @@ class Leading:
 
         self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
-    def _upgrade_session(self, conversation: Conversation) -> None:
+    def _upgrade_session(self, conversation: ClientConnection) -> None:
         """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
         replica, session_id = self.replica, conversation.session_id
         timeout_ms, password = replica.local_sessions.remove_for_upgrade(conversation)
@@ -838,12 +838,12 @@ class Leading:
         self.owners.pop(session_id, None)
         self.origins.remove(session_id)
 
-    def on_identified(self, conversation: Conversation) -> None:
+    def on_identified(self, conversation: ClientConnection) -> None:
         """Log the client's current identities, which apply to its writes from now on."""
         if conversation.session_id:
             self.log_origin(conversation.session_id, conversation)
 
-    def log_origin(self, session_id: int, conversation: Conversation) -> None:
+    def log_origin(self, session_id: int, conversation: ClientConnection) -> None:
         """Log the address and identities of a session's client."""
         self.origins.record(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
 

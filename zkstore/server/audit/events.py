@@ -14,7 +14,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.paths import CONFIG
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, MULTI, SET_DATA
-from zkstore.replica.conversation import Conversation
+from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import MultiRequest
@@ -68,7 +68,7 @@ class Done(NamedTuple):
     """A finished write, with a copy of the state that may change before its line is written."""
 
     proposal: Proposal
-    requester: Conversation | None
+    requester: ClientConnection | None
     identities: tuple[Identity, ...]
     has_failed: bool
 
@@ -78,7 +78,7 @@ def done(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[Don
     found = []
     for proposal in proposals:
         asker = proposal.conversation
-        if isinstance(asker, Conversation):
+        if isinstance(asker, ClientConnection):
             failed = has_failed or proposal.failure is not None
             found.append(Done(proposal, asker, asker.identities, failed))
         elif not has_failed and _is_end_of_session(proposal.txn):
