@@ -20,15 +20,15 @@ from zkstore.replica.server_alone import alone
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.figures import (
     TRACE_MASK,
-    ConnectionFigures,
+    ConnectionStats,
     DirectorySizes,
-    EnsembleFigures,
+    EnsembleStats,
     ExpiryBucket,
     LastSnapshot,
-    LearnerFigures,
+    LearnerStats,
     Overview,
-    QuotaFigures,
-    SessionFigures,
+    QuotaStats,
+    SessionStats,
     WatchTotals,
 )
 from zkstore.server.member.role_metrics import RoleMetrics
@@ -46,8 +46,8 @@ MEMBERS = membership.parse(
     "version=100000000"
 )
 
-ASKING = ConnectionFigures("127.0.0.1", 53144, 0, 0, 1, 0, EXPIRY_MS, None)
-FIRST_CLIENT = ConnectionFigures(
+ASKING = ConnectionStats("127.0.0.1", 53144, 0, 0, 1, 0, EXPIRY_MS, None)
+FIRST_CLIENT = ConnectionStats(
     host="127.0.0.1",
     port=53122,
     interest=1,
@@ -55,9 +55,9 @@ FIRST_CLIENT = ConnectionFigures(
     received=6,
     sent=6,
     expires_ms=EXPIRY_MS,
-    session=SessionFigures(FIRST, "GETD", 1_795_352_694_190, 10_000, 5, 6, 748_036, 0, 0, 5.5, 14),
+    session=SessionStats(FIRST, "GETD", 1_795_352_694_190, 10_000, 5, 6, 748_036, 0, 0, 5.5, 14),
 )
-SECOND_CLIENT = ConnectionFigures(
+SECOND_CLIENT = ConnectionStats(
     host="127.0.0.1",
     port=53124,
     interest=1,
@@ -65,7 +65,7 @@ SECOND_CLIENT = ConnectionFigures(
     received=0,
     sent=0,
     expires_ms=EXPIRY_MS,
-    session=SessionFigures(SECOND, "NA", 1_795_352_694_215, 10_000, -1, -1, 0, 0, 0, 0.0, 0),
+    session=SessionStats(SECOND, "NA", 1_795_352_694_215, 10_000, -1, -1, 0, 0, 0, 0.0, 0),
 )
 
 
@@ -110,16 +110,16 @@ class RecordedServer:
     def overview(self) -> Overview:
         return Overview(0, 3.75, 14, 32, 32, 3, 0, 6, "standalone", 9)
 
-    def ensemble(self) -> EnsembleFigures | None:
+    def ensemble(self) -> EnsembleStats | None:
         return None
 
     def history(self) -> HistoryExtent:
         return HistoryExtent(4_096, 1 << 30, 0, None)
 
-    def quotas(self) -> Mapping[str, QuotaFigures]:
-        return {"secret": QuotaFigures(1, -1, 1, -1)}
+    def quotas(self) -> Mapping[str, QuotaStats]:
+        return {"secret": QuotaStats(1, -1, 1, -1)}
 
-    def connections(self) -> Iterable[ConnectionFigures]:
+    def connections(self) -> Iterable[ConnectionStats]:
         return [ASKING, FIRST_CLIENT, SECOND_CLIENT]
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
@@ -172,7 +172,7 @@ class RecordedServer:
 class EmptyServer(RecordedServer):
     """A server that nobody but the asking connection uses."""
 
-    def connections(self) -> Iterable[ConnectionFigures]:
+    def connections(self) -> Iterable[ConnectionStats]:
         return [ASKING]
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
@@ -197,13 +197,13 @@ class MemberOfThree(EmptyServer):
     def __init__(self, server_id: int, mode: str, leader_id: int = 2) -> None:
         super().__init__(settings=Config(data_dir=Path("/srv/data"), ensemble=EnsembleConfig(server_id, MEMBERS)))
         self.server_id, self.mode, self.leader_id = server_id, mode, leader_id
-        self.learners: tuple[LearnerFigures, ...] = ()
+        self.learners: tuple[LearnerStats, ...] = ()
         self.members = MEMBERS
 
     def overview(self) -> Overview:
         return super().overview()._replace(mode=self.mode)
 
-    def ensemble(self) -> EnsembleFigures:
-        return EnsembleFigures(
+    def ensemble(self) -> EnsembleStats:
+        return EnsembleStats(
             self.server_id, 1, self.leader_id, 0x100000010, 3, (48, 48, 36260), self.learners, self.members
         )

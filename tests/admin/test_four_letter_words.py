@@ -20,7 +20,7 @@ from zkstore.admin import java_text
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
 from zkstore.server.figures import (
     ExpiryBucket,
-    LearnerFigures,
+    LearnerStats,
 )
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
@@ -344,10 +344,10 @@ def test_sessions_that_only_one_server_knows_are_dumped_before_the_others() -> N
 def test_a_leader_counts_those_who_learn_from_it() -> None:
     view = MemberOfThree(2, "leader")
     view.learners = (
-        LearnerFigures(1, is_voter=True, is_in_step=True, acked_zxid=0x10000000E, silent_ms=0),
-        LearnerFigures(3, is_voter=False, is_in_step=True, acked_zxid=0x100000010, silent_ms=0),
-        LearnerFigures(7, is_voter=False, is_in_step=True, acked_zxid=0x100000011, silent_ms=0),
-        LearnerFigures(8, is_voter=False, is_in_step=False, acked_zxid=0x3F, silent_ms=0),
+        LearnerStats(1, is_voter=True, is_in_step=True, acked_zxid=0x10000000E, silent_ms=0),
+        LearnerStats(3, is_voter=False, is_in_step=True, acked_zxid=0x100000010, silent_ms=0),
+        LearnerStats(7, is_voter=False, is_in_step=True, acked_zxid=0x100000011, silent_ms=0),
+        LearnerStats(8, is_voter=False, is_in_step=False, acked_zxid=0x3F, silent_ms=0),
     )
 
     figures = mntr(view)

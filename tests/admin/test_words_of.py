@@ -12,7 +12,7 @@ from tests.admin.test_four_letter_words import RecordedServer
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import words_of
 from zkstore.configuration.config import Config
-from zkstore.server.figures import ConnectionFigures, DirectorySizes
+from zkstore.server.figures import ConnectionStats, DirectorySizes
 
 
 class Broken(RecordedServer):
@@ -21,7 +21,7 @@ class Broken(RecordedServer):
     def directory_sizes(self) -> DirectorySizes:
         raise PermissionError(13, "Permission denied")
 
-    def connections(self) -> Iterable[ConnectionFigures]:
+    def connections(self) -> Iterable[ConnectionStats]:
         raise RuntimeError("dictionary changed size during iteration")
 
 

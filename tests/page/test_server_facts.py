@@ -6,13 +6,13 @@ from tests.admin.recorded_server import MemberOfThree
 from zkstore.configuration import observed_ensemble
 from zkstore.configuration.observed_ensemble import ObservedVoter
 from zkstore.page.server_facts import _members
-from zkstore.server.figures import LearnerFigures
+from zkstore.server.figures import LearnerStats
 from zkstore.zab.membership import PeerAddress
 
 
 def test_a_learner_that_has_acknowledged_nothing_of_this_epoch_lags_by_what_is_in_it() -> None:
     server = MemberOfThree(2, "leader")
-    server.learners = (LearnerFigures(1, True, False, 0x5, 10), LearnerFigures(3, False, True, 0x10000000F, 10))
+    server.learners = (LearnerStats(1, True, False, 0x5, 10), LearnerStats(3, False, True, 0x10000000F, 10))
 
     found = _members(server.ensemble())
 

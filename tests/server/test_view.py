@@ -23,7 +23,7 @@ from zkstore.net.listeners import listen
 from zkstore.replica.replica import Replica
 from zkstore.replica.server_alone import alone
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.server.figures import QuotaFigures
+from zkstore.server.figures import QuotaStats
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.companions import NoNeighbours
 from zkstore.server.member.host import Host
@@ -292,6 +292,6 @@ def test_quotas_are_told_by_the_first_part_of_their_paths_and_hard_limits_count(
     workshop.set_quota(b"/app/two", b"count=5,bytes=20=;byteHardLimit=100;countHardLimit=-1")
     workshop.set_quota(b"/free", b"count=-1,bytes=-1")
     assert quotas_in_use(workshop.tree) == {
-        "app": QuotaFigures(znodes=2, znodes_max=3 + 5, bytes=4, bytes_max=100),
-        "free": QuotaFigures(znodes=1, znodes_max=-1, bytes=2, bytes_max=-1),
+        "app": QuotaStats(znodes=2, znodes_max=3 + 5, bytes=4, bytes_max=100),
+        "free": QuotaStats(znodes=1, znodes_max=-1, bytes=2, bytes_max=-1),
     }

@@ -21,7 +21,7 @@ from zkstore.errors import ProtocolError
 from zkstore.model.escaping import on_a_line
 from zkstore.model.integers import hex_text
 from zkstore.replica.conversation import ClientConnection, Word
-from zkstore.server.figures import ConnectionFigures, EnsembleFigures, ExpiryBucket
+from zkstore.server.figures import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -170,14 +170,14 @@ def _overview_lines(view: ServerView) -> str:
     )
 
 
-def _proposal_sizes(mode: str, ensemble: EnsembleFigures | None) -> str:
+def _proposal_sizes(mode: str, ensemble: EnsembleStats | None) -> str:
     """Return the line that a leader adds to `srvr` and `stat`. Here a proposal is a segment of one or more txns."""
     if ensemble is None or mode != "leader":
         return ""
     return "Proposal sizes last/min/max: " + "/".join(map(str, ensemble.proposal_bytes)) + "\n"
 
 
-def _connection(figures: ConnectionFigures) -> str:
+def _connection(figures: ConnectionStats) -> str:
     """Return the part of a connection's line that `stat` and `cons` share."""
     address = java_text.socket_address(figures.host, figures.port)
     return f"{address}[{figures.interest:x}](queued={figures.queued},recved={figures.received},sent={figures.sent}"
@@ -187,7 +187,7 @@ def _cons(view: ServerView) -> str:
     return "".join(f" {_connection(figures)}{_session(figures)})\n" for figures in view.connections()) + "\n"
 
 
-def _session(figures: ConnectionFigures) -> str:
+def _session(figures: ConnectionStats) -> str:
     session = figures.session
     if session is None:
         return ""

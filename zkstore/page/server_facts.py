@@ -9,7 +9,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.page import values
 from zkstore.replica.replica import Replica
-from zkstore.server.figures import EnsembleFigures
+from zkstore.server.figures import EnsembleStats
 from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_page
 from zkstore.server.view import ServerView
@@ -55,7 +55,7 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
     }
 
 
-def _members(ensemble: EnsembleFigures, *, is_apaches: bool = False) -> list[dict[str, Any]]:
+def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[str, Any]]:
     """Return the members as JSON. For Apache's servers, only the quorum addresses are known."""
     learners = {learner.server_id: learner for learner in ensemble.learners}
     leads = ensemble.server_id == ensemble.leader_id

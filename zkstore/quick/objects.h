@@ -17,7 +17,7 @@
 
 /* Classes and constants, under the names that Python binds them to. */
 #define NAMES(X) \
-    X(ClientSocket) X(ClientConnection) X(Deferred) X(Figures) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
+    X(ClientSocket) X(ClientConnection) X(Deferred) X(Stats) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
     X(Proposal) X(Remote) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(LateCounts) X(Watches) \
     X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) X(UNKNOWN_TXN) X(FORWARD) \
     X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(BACKPRESSURE_INTERVAL) \
@@ -33,7 +33,7 @@
     X(ClientConnection, latency_total_ms) X(ClientConnection, long_request) X(ClientConnection, out) X(ClientConnection, out_bytes) \
     X(ClientConnection, paused) X(ClientConnection, peer) X(ClientConnection, received) X(ClientConnection, sent) \
     X(ClientConnection, session_id) X(ClientConnection, state) X(ClientConnection, unsent_bytes_max) X(ClientConnection, waiting) \
-    X(Figures, operations) X(Figures, received) X(LateCounts, owed) \
+    X(Stats, operations) X(Stats, received) X(LateCounts, owed) \
     X(Leading, _has_remote) X(Leading, _open) X(Leading, origins) X(Leading, owners) X(Leading, proposed_zxid) \
     X(Learning, _forwarded) X(Learning, _ticket) X(Learning, _touched) X(Learning, _unsent) \
     X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \

@@ -12,7 +12,7 @@ from zkstore.model.watches import Watches
 from zkstore.replica import learning
 from zkstore.replica.clients import answers, requests
 from zkstore.replica.conversation import ClientConnection
-from zkstore.replica.figures import Figures
+from zkstore.replica.figures import Stats
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.outstanding import NEW_ZNODE, Outstanding
@@ -29,7 +29,7 @@ def bind(replica_class: type[ReplicaState]) -> None:
     classes = (
         ClientConnection,
         Deferred,
-        Figures,
+        Stats,
         Forward,
         Origins,
         Outstanding,

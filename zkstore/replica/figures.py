@@ -22,7 +22,7 @@ class CountedClient(Protocol):
     identities: tuple[Identity, ...]
 
 
-class Figures:
+class Stats:
     """Counters since startup or the last `reset`, like ZooKeeper's ServerStats and ServerMetrics.
 
     A read is served in the loop iteration in which it arrives, so its latency counts as 0 ms, as it mostly does in

@@ -18,7 +18,7 @@ from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
 from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.conversation import ClientConnection, Word
-from zkstore.replica.figures import Figures
+from zkstore.replica.figures import Stats
 from zkstore.replica.listings import Listings
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import Arrivals
@@ -180,7 +180,7 @@ class ReplicaState:
         self.held_for_switch: dict[ClientConnection, ConnectRequest] | None = None
         self.conversations: dict[ClientConnection, None] = {}
         self.ready: dict[ClientConnection, None] = {}
-        self.figures = Figures()
+        self.figures = Stats()
         self.long_requests = Arrivals()
         self.read_history: Callable[[Lookup], None] | None = None
         self.words: dict[bytes, Word] = {}

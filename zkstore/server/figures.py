@@ -35,7 +35,7 @@ class Overview(NamedTuple):
     node_count: int
 
 
-class SessionFigures(NamedTuple):
+class SessionStats(NamedTuple):
     """The stats that `cons` adds for a connection with a session.
 
     Attributes:
@@ -59,7 +59,7 @@ class SessionFigures(NamedTuple):
     latency_max_ms: int
 
 
-class ConnectionFigures(NamedTuple):
+class ConnectionStats(NamedTuple):
     """The stats of one client connection.
 
     Attributes:
@@ -77,7 +77,7 @@ class ConnectionFigures(NamedTuple):
     received: int
     sent: int
     expires_ms: int
-    session: SessionFigures | None
+    session: SessionStats | None
     is_secure: bool = False
 
 
@@ -96,7 +96,7 @@ class WatchTotals(NamedTuple):
     watches: int
 
 
-class LearnerFigures(NamedTuple):
+class LearnerStats(NamedTuple):
     """A leader's stats for one learner."""
 
     server_id: int
@@ -106,7 +106,7 @@ class LearnerFigures(NamedTuple):
     silent_ms: int
 
 
-class EnsembleFigures(NamedTuple):
+class EnsembleStats(NamedTuple):
     """The ensemble's state as seen by one serving member.
 
     Attributes:
@@ -124,7 +124,7 @@ class EnsembleFigures(NamedTuple):
     logged_zxid: int
     pending_syncs: int
     proposal_bytes: tuple[int, int, int]
-    learners: tuple[LearnerFigures, ...]
+    learners: tuple[LearnerStats, ...]
     members: Membership
 
     @property
@@ -142,7 +142,7 @@ class EnsembleFigures(NamedTuple):
         """The number of other learners that are in sync. A reconfig has yet to make them voters."""
         return sum(learner.is_in_step for learner in self.learners) - self.synced_followers - self.synced_observers
 
-    def lag_of(self, learner: LearnerFigures) -> int:
+    def lag_of(self, learner: LearnerStats) -> int:
         """Return how many txns of this epoch a learner has not acknowledged.
 
         Txns of earlier epochs are left out, because zxids do not reveal how many there were.
@@ -158,7 +158,7 @@ class DirectorySizes(NamedTuple):
     log_bytes: int
 
 
-class QuotaFigures(NamedTuple):
+class QuotaStats(NamedTuple):
     """Quota usage and limits at and below one top-level znode. -1 means no limit."""
 
     znodes: int

@@ -29,15 +29,15 @@ from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConnectionState
 from zkstore.server.figures import (
     TRACE_MASK,
-    ConnectionFigures,
+    ConnectionStats,
     DirectorySizes,
-    EnsembleFigures,
+    EnsembleStats,
     ExpiryBucket,
     LastSnapshot,
-    LearnerFigures,
+    LearnerStats,
     Overview,
-    QuotaFigures,
-    SessionFigures,
+    QuotaStats,
+    SessionStats,
     WatchTotals,
 )
 from zkstore.server.member.checkpoints import Checkpoints
@@ -81,7 +81,7 @@ _OPERATION_CODES: Final[dict[int, str]] = {
 """The codes that `cons` prints for a connection's last operation."""
 
 
-class DiskFigures(Protocol):
+class DiskStats(Protocol):
     """The stats of the log writer."""
 
     sync_ms: Summary
@@ -108,7 +108,7 @@ class ServerView:
         member: StateMachine,
         store: Store,
         port: ClientPort,
-        disk: DiskFigures,
+        disk: DiskStats,
         checkpoints: Checkpoints,
         role_metrics: RoleMetrics | None = None,
     ) -> None:
@@ -183,13 +183,13 @@ class ServerView:
             return "standalone"
         return "read-only" if self.is_read_only() else MODES[self.member.peer.role]
 
-    def ensemble(self) -> EnsembleFigures | None:
+    def ensemble(self) -> EnsembleStats | None:
         """Return the ensemble's stats, or None if this server is standalone or has no leader."""
         if self._config.ensemble is None or self.is_read_only() or not self.is_serving():
             return None
         peer = self.member.peer
         assert peer.leader_id is not None, "a serving member has a leader"
-        return EnsembleFigures(
+        return EnsembleStats(
             server_id=self._config.ensemble.server_id,
             epoch=peer.epoch,
             leader_id=peer.leader_id,
@@ -197,7 +197,7 @@ class ServerView:
             pending_syncs=len(self._replica.syncs.waiting),
             proposal_bytes=(-1, -1, -1) if self.role_metrics is None else self.role_metrics.proposal_bytes,
             learners=tuple(
-                LearnerFigures(
+                LearnerStats(
                     learner.server_id, learner.votes, learner.is_up_to_date, learner.acked_zxid, learner.silent_ms
                 )
                 for learner in peer.learners()
@@ -224,7 +224,7 @@ class ServerView:
         """Return how far back the history goes, and the disk space that it uses."""
         return self._history_gauge.measure()
 
-    def quotas(self) -> Mapping[str, QuotaFigures]:
+    def quotas(self) -> Mapping[str, QuotaStats]:
         """See `quotas_in_use`."""
         return quotas_in_use(self._replica.tree)
 
@@ -248,7 +248,7 @@ class ServerView:
         """Return whether the credential is that of the user super. Raises AuthFailedError."""
         return acls.has_super(self.authenticate(scheme, credential, address, None))
 
-    def connections(self) -> Iterable[ConnectionFigures]:
+    def connections(self) -> Iterable[ConnectionStats]:
         """Return the stats of every client connection. Each is read when the iteration reaches it."""
         replica, handshake_ms = self._replica, self._config.handshake_timeout_ms
         return (
@@ -355,12 +355,12 @@ class ServerView:
         self._checkpoints.duration_ms.reset()
 
 
-def _connection(connection: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionFigures:
+def _connection(connection: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionStats:
     """Return a connection's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
     conversation = connection.conversation
     host, port = conversation.peer
     is_idle = conversation.state in (ConnectionState.HANDSHAKE, ConnectionState.ENDED)
-    return ConnectionFigures(
+    return ConnectionStats(
         host=host,
         port=port,
         interest=0 if is_idle else connection.interest & 5,
@@ -373,9 +373,9 @@ def _connection(connection: ClientSocket, time_ms: int, handshake_timeout_ms: in
     )
 
 
-def _session(conversation: ClientConnection) -> SessionFigures:
+def _session(conversation: ClientConnection) -> SessionStats:
     reply_count = max(1, conversation.sent)
-    return SessionFigures(
+    return SessionStats(
         session_id=conversation.session_id,
         last_operation=_OPERATION_CODES.get(conversation.last_opcode, "NA"),
         established_ms=conversation.established_ms,
@@ -390,9 +390,9 @@ def _session(conversation: ClientConnection) -> SessionFigures:
     )
 
 
-def quotas_in_use(tree: Tree) -> dict[str, QuotaFigures]:
+def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
     """Return limits and usage by top-level znode, summed over all quotas at and below it."""
-    by_name: dict[str, QuotaFigures] = {}
+    by_name: dict[str, QuotaStats] = {}
     for path in islice(tree.quotas, _QUOTAS_MAX):
         name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
         most, used = quotas.limits(tree, path), quotas.usage(tree, path) or quotas.Quota()
@@ -402,7 +402,7 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaFigures]:
             used.data_bytes,
             most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
         )
-        by_name[name] = QuotaFigures(*map(_add_quotas, figures, by_name.get(name, (-1,) * len(figures))))
+        by_name[name] = QuotaStats(*map(_add_quotas, figures, by_name.get(name, (-1,) * len(figures))))
     return by_name
 
 

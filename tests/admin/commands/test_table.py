@@ -12,7 +12,7 @@ import pytest
 from tests.admin.asking import ask
 from tests.admin.recorded_server import EXPIRY_MS, FIRST, FIRST_CLIENT, SECOND, MemberOfThree, RecordedServer
 from zkstore.admin.commands.table import COMMANDS
-from zkstore.server.figures import ConnectionFigures, LastSnapshot, LearnerFigures
+from zkstore.server.figures import ConnectionStats, LastSnapshot, LearnerStats
 from zkstore.version import ZOOKEEPER_VERSION
 
 CONNECTION = {
@@ -110,7 +110,7 @@ RECORDED: dict[str, dict[str, Any]] = {
 class Server(RecordedServer):
     """One client without TLS, and one with."""
 
-    def connections(self) -> Iterable[ConnectionFigures]:
+    def connections(self) -> Iterable[ConnectionStats]:
         return [FIRST_CLIENT, FIRST_CLIENT._replace(is_secure=True)]
 
 
@@ -174,7 +174,7 @@ def test_paths_stay_text() -> None:
 
 def test_a_leader_tells_of_the_others() -> None:
     leader = MemberOfThree(1, "leader", leader_id=1)
-    leader.learners = (LearnerFigures(2, True, True, 9, 0), LearnerFigures(3, False, True, 8, 0))
+    leader.learners = (LearnerStats(2, True, True, 9, 0), LearnerStats(3, False, True, 8, 0))
     assert ask(leader, "/lead").fields.items() >= {"is_leader": True, "leader_id": 1, "leader_ip": "127.0.0.1"}.items()
     observers = ask(leader, "/obsr").fields
     assert observers["synced_observers"] == 1

@@ -6,7 +6,7 @@ import pytest
 
 from tests.admin.recorded_server import MemberOfThree, RecordedServer
 from tests.replica.ensemble import Ensemble
-from zkstore.replica.figures import Figures
+from zkstore.replica.figures import Stats
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import Scrape
 from zkstore.server.metrics.reading import for_mntr, for_page, measured
@@ -17,7 +17,7 @@ from zkstore.summary import Summary
 class CountingMember(MemberOfThree):
     """A member whose replica has counted this."""
 
-    def __init__(self, server_id: int, mode: str, figures: Figures) -> None:
+    def __init__(self, server_id: int, mode: str, figures: Stats) -> None:
         super().__init__(server_id, mode)
         self.member.replica.figures = figures
         self.role_metrics = RoleMetrics(0)
@@ -57,7 +57,7 @@ def test_the_leader_counts_the_txns_that_it_proposes_and_commits_and_learners_th
 
 
 def test_the_time_until_a_server_is_in_step_is_told_of_what_it_was_then() -> None:
-    member = CountingMember(1, "leader", Figures())
+    member = CountingMember(1, "leader", Stats())
     seen = []
     for role in ({"leads": False}, {"leads": False, "votes": False}, {"leads": True}):
         member.role_metrics.on_looking(100)

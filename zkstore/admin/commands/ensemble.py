@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zkstore.model import zxid as zxids
-from zkstore.server.figures import EnsembleFigures, LearnerFigures
+from zkstore.server.figures import EnsembleStats, LearnerStats
 from zkstore.server.view import ServerView
 from zkstore.zab.membership import Member, host_and_port
 
@@ -47,7 +47,7 @@ def observers(view: ServerView, _: object) -> Mapping[str, object]:
     }
 
 
-def _observer(ensemble: EnsembleFigures, learner: LearnerFigures) -> Mapping[str, object]:
+def _observer(ensemble: EnsembleStats, learner: LearnerStats) -> Mapping[str, object]:
     """Describe one observer. Each learner reads the log at its own pace, so the queue sizes are always 0."""
     member = ensemble.members.by_id.get(learner.server_id)
     return {

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 from zkstore.admin import facts, java_text
 from zkstore.admin.commands import ensemble
 from zkstore.net.http.json_text import Entries
-from zkstore.server.figures import ConnectionFigures, SessionFigures
+from zkstore.server.figures import ConnectionStats, SessionStats
 from zkstore.server.http_rights import PathFilter
 from zkstore.server.metrics.reading import for_mntr
 from zkstore.server.view import ServerView
@@ -20,7 +20,7 @@ Fields: TypeAlias = "Mapping[str, object]"
 _DIGEST_VERSION: Final = 0
 """Version 0 marks zkstore's own digest algorithm. Apache's versions start at 1."""
 
-_NO_SESSION: Final = SessionFigures(0, "NA", 0, 0, -1, -1, 0, 0, 0, 0, 0)
+_NO_SESSION: Final = SessionStats(0, "NA", 0, 0, -1, -1, 0, 0, 0, 0, 0)
 _LONG: Final = re.compile(r"[+-]?[0-9]{1,19}", re.ASCII)
 
 
@@ -64,14 +64,14 @@ def _connections(view: ServerView, _: CommandCall) -> Fields:
     return _by_port(view, _connection_with_session)
 
 
-def _by_port(view: ServerView, tell: Callable[[ConnectionFigures], Fields]) -> Fields:
+def _by_port(view: ServerView, tell: Callable[[ConnectionStats], Fields]) -> Fields:
     return {
         "connections": (tell(figures) for figures in view.connections() if not figures.is_secure),
         "secure_connections": (tell(figures) for figures in view.connections() if figures.is_secure),
     }
 
 
-def _connection(figures: ConnectionFigures) -> Fields:
+def _connection(figures: ConnectionStats) -> Fields:
     return {
         "remote_socket_address": java_text.socket_address(figures.host, figures.port).removeprefix("/"),
         "interest_ops": figures.interest,
@@ -81,7 +81,7 @@ def _connection(figures: ConnectionFigures) -> Fields:
     }
 
 
-def _connection_with_session(figures: ConnectionFigures) -> Fields:
+def _connection_with_session(figures: ConnectionStats) -> Fields:
     session = figures.session or _NO_SESSION
     return {
         **_connection(figures),

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple, TypeAlias
 
-from zkstore.server.figures import EnsembleFigures, QuotaFigures
+from zkstore.server.figures import EnsembleStats, QuotaStats
 from zkstore.server.view import ServerView
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.store import HistoryExtent
@@ -45,7 +45,7 @@ class Scrape:
         self.observes_apache = replica.apply_hook is not None
 
     @property
-    def led(self) -> EnsembleFigures | None:
+    def led(self) -> EnsembleStats | None:
         """The ensemble's stats if this server is its leader, else None."""
         ensemble = self.ensemble
         return ensemble if ensemble is not None and ensemble.leader_id == ensemble.server_id else None
@@ -56,7 +56,7 @@ class Scrape:
         return self.view.history()
 
     @cached_property
-    def quotas(self) -> Mapping[str, QuotaFigures]:
+    def quotas(self) -> Mapping[str, QuotaStats]:
         """See `ServerView.quotas`."""
         return self.view.quotas()
 
