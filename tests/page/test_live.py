@@ -18,7 +18,7 @@ from zkstore.net.http.events import ServerSentEvent
 from zkstore.page import values, writing
 from zkstore.page.live import Stream
 from zkstore.page.reading import PageReader
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 
 pytestmark = pytest.mark.trio
 
@@ -45,7 +45,7 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
 
 def stream_of(live: Live) -> Stream:
     """A stranger's, which looks only when the test says so."""
-    return Stream(PageReader(live.opened.page.trees, HistoryAsker(()), sees_sessions=False), str)
+    return Stream(PageReader(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
 
 
 async def told_at_once(stream: Stream) -> list[object]:

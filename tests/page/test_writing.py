@@ -17,7 +17,7 @@ from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
 from zkstore.page import undo_review, writing
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.undo import LiveUndo
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]
@@ -101,7 +101,7 @@ async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since
         before = hex(trees.end_zxid)
         for path in paths:
             await client.set(path, b"")
-        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAsker((SUPER,)), b"/").since, before)
+        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").since, before)
         await client.set(paths[-1], b"somebody else's")
 
         with pytest.raises(BadVersionError):

@@ -9,7 +9,7 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, SUPER, Acl, Identity
 from zkstore.model.stat import Stat
-from zkstore.past.asker import HistoryAsker, Sight, lives_since
+from zkstore.past.asker import HistoryAccess, Sight, lives_since
 
 HERE = Identity("ip", "10.0.0.1")
 USERS = [Identity("digest", f"{name}:x") for name in ("alice", "bob")]
@@ -22,11 +22,11 @@ ENTRIES = some.builds(
 )
 ACLS = some.just(OPEN_ACL) | some.lists(ENTRIES, min_size=1, max_size=3).map(tuple)
 ASKERS = some.builds(
-    lambda users, skips: HistoryAsker((HERE, *users), skips),
+    lambda users, skips: HistoryAccess((HERE, *users), skips),
     some.lists(some.sampled_from(USERS), unique=True),
     some.booleans(),
 )
-SUPER_USER = HistoryAsker((HERE, SUPER))
+SUPER_USER = HistoryAccess((HERE, SUPER))
 
 
 def znode(czxid: int, acl: tuple[Acl, ...], data: bytes = b"") -> bytes:
@@ -36,14 +36,14 @@ def znode(czxid: int, acl: tuple[Acl, ...], data: bytes = b"") -> bytes:
 ZNODES = some.builds(znode, ZXIDS, ACLS)
 
 
-def may_read(asker: HistoryAsker, record: bytes) -> bool:
+def may_read(asker: HistoryAccess, record: bytes) -> bool:
     """As a server decides it of a znode that is there."""
     return asker.skips_acls or acls.allows(records.acl_of(record), acls.READ, asker.identities)
 
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES | some.none())
 def test_what_is_shown_may_be_read_then_and_today_and_is_the_same_znode(
-    asker: HistoryAsker, zxid: int, then: bytes | None, today: bytes | None
+    asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes | None
 ) -> None:
     is_shown = asker.visibility(zxid, then, today) is Sight.VISIBLE
     if then is None or today is None:
@@ -54,7 +54,7 @@ def test_what_is_shown_may_be_read_then_and_today_and_is_the_same_znode(
 
 @given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
 def test_whether_a_hidden_znode_was_ever_there_cannot_be_told(
-    asker: HistoryAsker, zxid: int, then: bytes, today: bytes | None
+    asker: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if today is None or records.stat_of(today).czxid > zxid:
         there, never = (asker.visibility(zxid, each, today) for each in (then, None))
@@ -64,7 +64,7 @@ def test_whether_a_hidden_znode_was_ever_there_cannot_be_told(
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES)
 def test_a_caller_that_may_not_read_a_znode_today_is_always_refused_in_the_same_way(
-    asker: HistoryAsker, zxid: int, then: bytes | None, today: bytes
+    asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes
 ) -> None:
     if not may_read(asker, today):
         assert asker.visibility(zxid, then, today) is Sight.FORBIDDEN
@@ -80,7 +80,7 @@ def test_the_user_super_sees_all_that_was_there(zxid: int, then: bytes | None, t
 
 @given(ASKERS, ZXIDS, ZNODES, ZNODES | some.none())
 def test_what_may_be_copied_is_shown_and_its_acl_would_be_too(
-    asker: HistoryAsker, zxid: int, then: bytes, today: bytes | None
+    asker: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if asker.may_copy(zxid, then, today):
         assert asker.visibility(zxid, then, today) is Sight.VISIBLE
@@ -91,7 +91,7 @@ def test_what_may_be_copied_is_shown_and_its_acl_would_be_too(
 
 @given(ASKERS, ZXIDS, ZNODES, ACLS, ACLS)
 def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
-    asker: HistoryAsker, zxid: int, today: bytes, before: tuple[Acl, ...], now: tuple[Acl, ...]
+    asker: HistoryAccess, zxid: int, today: bytes, before: tuple[Acl, ...], now: tuple[Acl, ...]
 ) -> None:
     closed = (Acl(acls.READ, "digest", "nobody:x"),)
     parent = records.with_stat(znode(0, now), records.stat_of(znode(0, now))._replace(aversion=1))
@@ -107,7 +107,7 @@ def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
 
 
 def test_where_no_acls_are_checked_what_is_gone_stays_gone() -> None:
-    anybody = HistoryAsker((HERE,), skips_acls=True)
+    anybody = HistoryAccess((HERE,), skips_acls=True)
     closed = znode(1, (Acl(acls.ALL, "digest", "alice:x"),))
     assert anybody.visibility(1, closed, closed) is Sight.VISIBLE
     assert anybody.visibility(1, closed, None) is Sight.ABSENT

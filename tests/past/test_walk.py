@@ -10,7 +10,7 @@ from zkstore.model.acl import ADMIN, CREATE, READ, WRITE, Acl, ip_identity
 from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.model.watches import EventType
 from zkstore.past import walk
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.wire.opcodes import AddWatchMode
 from zkstore.wire.segment import encode
 
@@ -62,7 +62,7 @@ def test_the_past_tells_what_a_watch_of_everything_told(world: World) -> None:
 
 def heard(world: World, after: int, before: dict[bytes, bytes], path: bytes = b"/") -> list[tuple[int, bytes]]:
     """What somebody from here is told; `before` are records as they were where the log begins."""
-    asker = HistoryAsker((ip_identity("127.0.0.1"),))
+    asker = HistoryAccess((ip_identity("127.0.0.1"),))
     hearing = walk.Hearing(asker, path, world.tree.records.get, before.get)
     found, _, _ = walk.events(world.segments, after, world.tree.zxid, path, hearing, 1 << 20)
     return [(kind, path) for _, _, kind, path in found]

@@ -37,7 +37,7 @@ from zkstore.page.live import Stream
 from zkstore.page.reading import PageReader
 from zkstore.page.visitors import Visitor, Visitors
 from zkstore.page.writing import ConflictError, Sessions
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.trees import Trees
 from zkstore.past.undo import LiveUndo, Undo
 from zkstore.replica.replica import Replica
@@ -130,7 +130,7 @@ class Page:
         if self.live is None:
             if not request.is_from_owner:
                 raise NoAuthError
-            return PageReader(self.trees, HistoryAsker((SUPER,)), sees_sessions=True)
+            return PageReader(self.trees, HistoryAccess((SUPER,)), sees_sessions=True)
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))

@@ -12,7 +12,7 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import PROTECTED, join, name_of, parent_of
 from zkstore.page import values
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import Trees
 from zkstore.server import memory
@@ -30,7 +30,7 @@ class PageReader(NamedTuple):
     """
 
     trees: Trees
-    asker: HistoryAsker
+    asker: HistoryAccess
     sees_sessions: bool = False
 
     def record(self, tree: TreeAt, path: bytes) -> bytes:

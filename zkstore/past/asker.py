@@ -37,7 +37,7 @@ class Sight(Enum):
     ABSENT = 2
 
 
-class HistoryAsker(NamedTuple):
+class HistoryAccess(NamedTuple):
     """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`)."""
 
     identities: tuple[Identity, ...]

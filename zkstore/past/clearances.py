@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.tree import SessionRecord
 from zkstore.model.txns import ReconfigTxn, SetDataTxn, parts_of, paths_of
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import RecordOf
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
@@ -62,9 +62,9 @@ class Clearances:
         self._segments = segments
         self._check_intact = demand_sound
         self._today = today
-        self._results: dict[tuple[int, HistoryAsker], _Result] = {}
+        self._results: dict[tuple[int, HistoryAccess], _Result] = {}
 
-    def may_copy_all(self, asker: HistoryAsker, view: TreeThen, end_zxid: int) -> bool:
+    def may_copy_all(self, asker: HistoryAccess, view: TreeThen, end_zxid: int) -> bool:
         """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
         if asker.is_super:
             return True
@@ -107,7 +107,7 @@ class Clearances:
         }
 
     def _find_obstacle(
-        self, asker: HistoryAsker, view: TreeThen, znodes: Iterable[tuple[bytes, bytes]]
+        self, asker: HistoryAccess, view: TreeThen, znodes: Iterable[tuple[bytes, bytes]]
     ) -> bytes | None:
         today, zxid = self._today, view.zxid
         return next((path for path, record in znodes if not asker.may_copy(zxid, record, today(path))), None)

@@ -22,7 +22,7 @@ from zkstore.model.forgetting import stand_in
 from zkstore.model.paths import CONFIG, is_at_or_below
 from zkstore.model.record import acl_of, stat_of
 from zkstore.model.txns import MULTI, SET_ACL
-from zkstore.past.asker import HistoryAsker, lives_since
+from zkstore.past.asker import HistoryAccess, lives_since
 from zkstore.past.files import Files
 from zkstore.past.quick import base_of
 from zkstore.past.tree_at import RecordOf
@@ -38,7 +38,7 @@ _SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, 
 _RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
 
 
-def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAsker, today: RecordOf) -> Piece:
+def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAccess, today: RecordOf) -> Piece:
     """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None

@@ -22,7 +22,7 @@ from zkstore.model.paths import CONFIG, parent_of, text_of
 from zkstore.model.record import acl_of, czxid_of
 from zkstore.model.txns import paths_of
 from zkstore.past import walk
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import TreeAt
 from zkstore.past.trees import Trees
 
@@ -62,7 +62,7 @@ class LiveUndo(NamedTuple):
     """
 
     trees: Trees
-    asker: HistoryAsker
+    asker: HistoryAccess
     top: bytes
 
     def of_txn(self, moment: str) -> Undo:

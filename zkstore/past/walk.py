@@ -31,7 +31,7 @@ from zkstore.model.txns import (
     paths_of,
 )
 from zkstore.model.watches import EventType
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import RecordOf
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
@@ -86,7 +86,7 @@ def heard(
 class Hearing:
     """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
-    def __init__(self, asker: HistoryAsker, top: bytes, today: RecordOf, before: RecordOf) -> None:
+    def __init__(self, asker: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
         self._asker = asker
         self._top = top
         self._today = today
@@ -192,7 +192,7 @@ class WalkBack:
 class HearingBack:
     """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
 
-    def __init__(self, asker: HistoryAsker, trees: Trees, end_zxid: int) -> None:
+    def __init__(self, asker: HistoryAccess, trees: Trees, end_zxid: int) -> None:
         self._asker = asker
         self._trees = trees
         self._end_zxid = end_zxid

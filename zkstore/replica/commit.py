@@ -37,7 +37,7 @@ from zkstore.replica.clients.connecting import admit
 from zkstore.replica.clients.events import hears, withhold
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.outstanding import NEW_ZNODE
-from zkstore.replica.proposal import Asker, Proposal
+from zkstore.replica.proposal import Proposal, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 from zkstore.wire import jute
@@ -195,7 +195,7 @@ class Commits:
         if isinstance(proposal.conversation, ClientConnection):
             answer_proposal(self._replica, proposal.conversation, proposal, zxid, code, body)
 
-    def _reply_with_error(self, proposal: Proposal, conversation: Asker, zxid: int) -> None:
+    def _reply_with_error(self, proposal: Proposal, conversation: Requester, zxid: int) -> None:
         assert proposal.failure is not None, "an error txn has no failure to reply with"
         code, body = proposal.failure
         if proposal.opcode == Opcode.CREATE_SESSION:

@@ -12,7 +12,7 @@ OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
 
 
-class Asker(Protocol):
+class Requester(Protocol):
     """The source of a request: a `ClientConnection` of this server, or a `Remote`."""
 
     session_id: int
@@ -39,7 +39,7 @@ class Proposal:
     """
 
     txn: Txn | SetDataFields | CreateFields
-    conversation: Asker | None
+    conversation: Requester | None
     xid: int
     opcode: int
     started_ms: int

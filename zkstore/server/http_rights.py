@@ -26,7 +26,7 @@ from zkstore.model.acl import SUPER, Acl, Identity
 from zkstore.model.paths import ROOT, is_zookeepers, parent_of
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.listeners import ClientAuth
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.server.view import ServerView
 
 PathFilter = Callable[[Collection[bytes]], Collection[bytes]]
@@ -58,7 +58,7 @@ class Rights:
             identities += self._authenticate("x509")
         self._identities = tuple(dict.fromkeys(identities))
         self.authenticated = self._identities[1:]
-        self.access = HistoryAsker(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
+        self.access = HistoryAccess(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
 
     def _presented_identities(self) -> Sequence[Identity]:
         if self._request.is_from_owner:

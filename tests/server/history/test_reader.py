@@ -15,14 +15,14 @@ from tests.inspection.directories import EPOCH, LONG, Made, make
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, SystemFailureError
 from zkstore.model import record as records_
 from zkstore.model.acl import SUPER, Identity
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.files import Files
 from zkstore.server.history.reader import HistoryReader, Question
 from zkstore.wire import segment as segments_
 from zkstore.wire.history import HistoryRequest, Kind
 
 HERE = Identity("ip", "127.0.0.1")
-ANYBODY = HistoryAsker((HERE,))
+ANYBODY = HistoryAccess((HERE,))
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> Question:
     """As the user super, unless `changes` say otherwise."""
     path, after, text = changes.pop("path", b"/"), changes.pop("after", None), changes.pop("text", "")
     request = HistoryRequest(kind, zxid, path, after, text)
-    return Question(request, HistoryAsker((HERE, SUPER)), made.end)._replace(**changes)
+    return Question(request, HistoryAccess((HERE, SUPER)), made.end)._replace(**changes)
 
 
 def answer(past: HistoryReader, asked: Question) -> Any:

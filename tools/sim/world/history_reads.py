@@ -18,7 +18,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.past import missed
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.files import Files
 from zkstore.replica.mirrors import Gap, Piece
 from zkstore.replica.replica import Replica
@@ -84,7 +84,7 @@ class SimulatedFiles:
 
     def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
         """The first part of what a mirror has missed; None if the log cannot give it."""
-        asker = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        asker = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         try:
             return missed.next_piece(
                 cast("Files", self), cast("missed.PastAcls", self), gap, asker, replica.tree.records.get

@@ -22,7 +22,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import ERROR, ErrorTxn
 from zkstore.replica.leading.leader import Leading
-from zkstore.replica.leading.prepare import Asking
+from zkstore.replica.leading.prepare import RequestContext
 from zkstore.replica.learning import Learning
 from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
@@ -323,7 +323,7 @@ class MemberHost:
         leading = self.replica.role
         if not isinstance(leading, Leading):
             return False
-        asking = Asking(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
+        asking = RequestContext(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
         request = ReconfigRequest(joining, leaving, new_members, -1)
         try:
             txn = leading.reconfiguration.prepare(asking, request, leading.prepare)

@@ -66,11 +66,11 @@ from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
-from zkstore.replica.leading.prepare import Asking, MultiFailedError, Preparation, stored_acl_bytes
+from zkstore.replica.leading.prepare import MultiFailedError, Preparation, RequestContext, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.outstanding import GONE, NEW_ZNODE
-from zkstore.replica.proposal import OPERATION_BYTES, Asker, Proposal, Remote
+from zkstore.replica.proposal import OPERATION_BYTES, Proposal, Remote, Requester
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, PendingSync, Waiting
@@ -263,7 +263,7 @@ class Leading:
 
     # --- requests to proposals --------------------------------------------------------------------
 
-    def propose_request(self, requester: Asker, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, requester: Requester, xid: int, opcode: int, body: Reader) -> Proposal:
         """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
         A local session is upgraded first if the request needs that.
@@ -282,7 +282,9 @@ class Leading:
                 self._upgrade_session(requester)
         replica = self.replica
         zxid = self.proposed_zxid + 1
-        context = Asking(requester.session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local)
+        context = RequestContext(
+            requester.session_id, xid, replica.time_ms, zxid, requester.identities, requester.is_local
+        )
         size = body.remaining
         operations: tuple[int, ...] = ()
         failure: tuple[int, bytes] | None = None
@@ -324,7 +326,9 @@ class Leading:
         if isinstance(refusal, QuotaExceededError) and refusal.path is not None:
             self.replica.figures.note_quota(refusal.path)
 
-    def propose_set(self, requester: Asker, xid: int, data: bytes, start: int, stop: int, path_length: int) -> Proposal:
+    def propose_set(
+        self, requester: Requester, xid: int, data: bytes, start: int, stop: int, path_length: int
+    ) -> Proposal:
         """The fast path of `propose_request` for setData. See `Role.propose_set` for the arguments.
 
         It parses and validates the most common write inline: a valid request for an existing znode with the open ACL.
@@ -370,7 +374,7 @@ class Leading:
         return self.propose_request(requester, xid, _SET_DATA_OPCODE, Reader(data, start, stop))
 
     def propose_create(
-        self, requester: Asker, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
+        self, requester: Requester, xid: int, opcode: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """The fast path of `propose_request` for create. See `Role.propose_create` for the arguments.
 
@@ -414,7 +418,7 @@ class Leading:
         return self.propose_request(requester, xid, opcode, Reader(data, start, stop))
 
     def _prepare_within_memory(
-        self, requester: Asker, requests: Sequence[object], size: int, prepare: Callable[[], Txn]
+        self, requester: Requester, requests: Sequence[object], size: int, prepare: Callable[[], Txn]
     ) -> Txn:
         """Prepare a write of `size` bytes that may grow the tree. Raise SystemFailureError if memory is too low."""
         replica, reserve = self.replica, self._memory_limit.reserve
@@ -431,7 +435,7 @@ class Leading:
         reserve.charge(requester, txn, costs)
         return txn
 
-    def _prepare_other(self, context: Asking, opcode: int, body: Reader) -> Txn:
+    def _prepare_other(self, context: RequestContext, opcode: int, body: Reader) -> Txn:
         prepare = self.prepare
         if opcode == Opcode.DELETE:
             return prepare.delete(context, DeleteRequest.decode(body))
@@ -451,7 +455,7 @@ class Leading:
             # The fast paths' plain tuples never get here.
             self._memory_limit.reserve.refund(cast("Txn", proposal.txn))
 
-    def _propose_error(self, requester: Asker, xid: int, opcode: int, code: int, size: int) -> None:
+    def _propose_error(self, requester: Requester, xid: int, opcode: int, code: int, size: int) -> None:
         """Propose an error txn for a request, without parsing it."""
         replica = self.replica
         txn = ErrorTxn(ERROR, requester.session_id, xid, replica.time_ms, code)
@@ -713,7 +717,7 @@ class Leading:
         conversation.state = ConnectionState.CONNECTING
         self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
 
-    def _has_room_for(self, session_id: int, requester: Asker) -> bool:
+    def _has_room_for(self, session_id: int, requester: Requester) -> bool:
         reserve = self._memory_limit.reserve
         return reserve is None or reserve.admit_session(session_id, requester)
 
@@ -754,7 +758,7 @@ class Leading:
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
 
-    def _propose_session(self, conversation: Asker, session_id: int, timeout_ms: int, password: bytes) -> None:
+    def _propose_session(self, conversation: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
         replica = self.replica
         self.opening.add(session_id)
         txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
@@ -801,7 +805,7 @@ class Leading:
         replica.tracker.remove(session_id)
         self.opening.discard(session_id)
         self._delete_excess_ephemerals(session_id)
-        context = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
+        context = RequestContext(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
         txn = self.prepare.close_session(context)
         size = sum(map(len, txn.paths))
         self.propose(Proposal(txn, None, 0, Opcode.CLOSE_SESSION, replica.now_ms, size=size))
@@ -818,7 +822,7 @@ class Leading:
             if left <= limits.CLOSE_SESSION_BYTES_MAX:
                 break
             left -= len(path)
-            context = Asking(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
+            context = RequestContext(session_id, 0, replica.time_ms, self.proposed_zxid + 1, ())
             txn = self.prepare.delete_ephemeral(context, path)
             self.propose(Proposal(txn, None, 0, Opcode.DELETE, replica.now_ms, size=len(path)))
 
@@ -881,7 +885,7 @@ class Leading:
     def _reap(self, path: bytes) -> bool:
         """Propose to delete a container or TTL znode. Return False if an outstanding write changes it."""
         replica = self.replica
-        txn = self.prepare.reap(Asking(0, 0, replica.time_ms, self.proposed_zxid + 1, ()), path)
+        txn = self.prepare.reap(RequestContext(0, 0, replica.time_ms, self.proposed_zxid + 1, ()), path)
         if txn is not None:
             self.propose(Proposal(txn, None, 0, Opcode.DELETE_CONTAINER, replica.now_ms))
         return txn is not None
@@ -917,7 +921,7 @@ def _acl_memory_bytes(txn: Txn) -> int:
     return acls.MEMORY_PER_BYTE * size
 
 
-def _error_txn(context: Asking, code: int) -> ErrorTxn:
+def _error_txn(context: RequestContext, code: int) -> ErrorTxn:
     return ErrorTxn(ERROR, context.session_id, context.cxid, context.time_ms, code)
 
 

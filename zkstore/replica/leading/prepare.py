@@ -75,7 +75,7 @@ _WITH_ACL: Final = (CreateRequest, CreateTtlRequest, SetAclRequest)
 _make_create: Final = partial(tuple.__new__, CreateTxn)
 
 
-class Asking(NamedTuple):
+class RequestContext(NamedTuple):
     """The client that sent a request, and the zxid and wall-clock time that its txn will have.
 
     A local session (`is_local`) cannot own ephemeral znodes.
@@ -150,7 +150,7 @@ class Preparation:
 
     # --- operations on one znode ------------------------------------------------------------------
 
-    def create(self, context: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
+    def create(self, context: RequestContext, opcode: int, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
         """Prepare a create, create2, createContainer or createTTL. The txn's path includes any sequence number."""
         flags = request.flags
         if flags not in _MODES:
@@ -195,7 +195,7 @@ class Preparation:
             return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
         return CREATE_OVERFLOWING, -created
 
-    def delete(self, context: Asking, request: DeleteRequest) -> DeleteTxn:
+    def delete(self, context: RequestContext, request: DeleteRequest) -> DeleteTxn:
         """Prepare a delete. The permission is checked on the parent, and the version on the znode itself."""
         path = _not_null(request.path)
         if path in paths.PROTECTED:
@@ -214,7 +214,7 @@ class Preparation:
         self._record_deletion(context.zxid, path, znode, parent_path, parent)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
-    def set_data(self, context: Asking, request: SetDataRequest) -> SetDataTxn:
+    def set_data(self, context: RequestContext, request: SetDataRequest) -> SetDataTxn:
         """Prepare a setData."""
         path = request.path or b""
         znode = self._outstanding.get(path)
@@ -236,7 +236,7 @@ class Preparation:
         self._outstanding.put(path, Prospect(context.zxid, True, version, aversion, created, num_children, owner, acl))
         return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
-    def set_acl(self, context: Asking, request: SetAclRequest) -> SetAclTxn:
+    def set_acl(self, context: RequestContext, request: SetAclRequest) -> SetAclTxn:
         """Prepare a setACL. The request's version is compared with the ACL version."""
         path = _valid_path(request.path)
         acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
@@ -249,20 +249,20 @@ class Preparation:
         self._outstanding.put(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
         return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, aversion)
 
-    def check_reconfig_permission(self, context: Asking) -> Prospect:
+    def check_reconfig_permission(self, context: RequestContext) -> Prospect:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
         znode = self._outstanding.get(CONFIG)
         assert znode is not None, "every tree has this znode"
         self._check_acl(acls.WRITE, znode.acl, context, CONFIG)
         return znode
 
-    def reconfig(self, context: Asking, data: bytes) -> ReconfigTxn:
+    def reconfig(self, context: RequestContext, data: bytes) -> ReconfigTxn:
         """Prepare a reconfig. The caller has already checked everything except the permission."""
         znode = self.check_reconfig_permission(context)
         self._outstanding.put(CONFIG, znode._replace(zxid=context.zxid, version=-1))
         return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 
-    def check(self, context: Asking, request: CheckVersionRequest) -> None:
+    def check(self, context: RequestContext, request: CheckVersionRequest) -> None:
         """Run a multi's check operation, which changes nothing."""
         path = _valid_path(request.path)
         znode = self._outstanding.get(path)
@@ -273,7 +273,7 @@ class Preparation:
 
     # --- multi ------------------------------------------------------------------------------------
 
-    def multi(self, context: Asking, request: MultiRequest) -> MultiTxn:
+    def multi(self, context: RequestContext, request: MultiRequest) -> MultiTxn:
         """Prepare a multi. Each operation sees the effects of the earlier ones.
 
         On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
@@ -301,7 +301,7 @@ class Preparation:
         self._outstanding.commit()
         return MultiTxn(MULTI, context.session_id, context.cxid, context.time_ms, tuple(changes))
 
-    def change(self, context: Asking, opcode: int, request: object) -> Change:
+    def change(self, context: RequestContext, opcode: int, request: object) -> Change:
         """Prepare any request that changes one znode."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return self.create(context, opcode, request)
@@ -314,7 +314,7 @@ class Preparation:
 
     # --- txns that the server initiates -----------------------------------------------------------
 
-    def close_session(self, context: Asking) -> CloseSessionTxn:
+    def close_session(self, context: RequestContext) -> CloseSessionTxn:
         """Prepare a closeSession, requested or by expiry. It lists the ephemeral znodes that the session will own."""
         outstanding, zxid = self._outstanding, context.zxid
         owned = outstanding.ephemerals(context.session_id)
@@ -328,12 +328,12 @@ class Preparation:
             outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - count))
         return CloseSessionTxn(CLOSE_SESSION, context.session_id, context.cxid, context.time_ms, tuple(owned))
 
-    def delete_ephemeral(self, context: Asking, path: bytes) -> DeleteTxn:
+    def delete_ephemeral(self, context: RequestContext, path: bytes) -> DeleteTxn:
         """Prepare the deletion of an ephemeral znode whose session is about to be closed."""
         self._record_deletion_of(context.zxid, path)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
-    def reap(self, context: Asking, path: bytes) -> DeleteTxn | None:
+    def reap(self, context: RequestContext, path: bytes) -> DeleteTxn | None:
         """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it."""
         znode = self._outstanding.get(path)
         if znode is None or znode.zxid or znode.num_children:
@@ -368,7 +368,7 @@ class Preparation:
         if difference_bytes and -1 < allowed.data_bytes_hard < used.data_bytes + difference_bytes:
             raise QuotaExceededError(path)
 
-    def _check_acl(self, permission: int, acl: tuple[Acl, ...], context: Asking, path: bytes) -> None:
+    def _check_acl(self, permission: int, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
         if not (self._skip_acl or acls.allows(acl, permission, context.identities, self._any_sasl_user)):
             raise NoAuthError(path)
 
@@ -380,7 +380,7 @@ def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> int:
     return 0
 
 
-def _stored_owner(context: Asking, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
+def _stored_owner(context: RequestContext, opcode: int, request: CreateRequest | CreateTtlRequest) -> int:
     """Return the owner to store, which encodes the kind of znode. The opcode decides for containers and TTLs."""
     if isinstance(request, CreateTtlRequest):
         if request.flags not in _TTL or not 1 <= request.ttl_ms <= TTL_MS_MAX:

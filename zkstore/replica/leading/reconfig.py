@@ -26,7 +26,7 @@ from zkstore.model.record import data_of
 from zkstore.model.stat import COUNTER_MAX
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
-from zkstore.replica.leading.prepare import Asking, Preparation
+from zkstore.replica.leading.prepare import Preparation, RequestContext
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.records import ReconfigRequest
@@ -62,7 +62,7 @@ class Reconfiguration:
         self.members = members
         self.pending: tuple[ReconfigTxn, Membership] | None = None
 
-    def prepare(self, context: Asking, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
+    def prepare(self, context: RequestContext, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
         """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
         settings, members = self._replica.settings, self.members
         if not settings.reconfig_enabled:

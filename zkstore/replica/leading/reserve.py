@@ -21,7 +21,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.record import IMAGE_OVERHEAD, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
 from zkstore.replica.leading.prepare import stored_acl_bytes
-from zkstore.replica.proposal import Asker
+from zkstore.replica.proposal import Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.records import CheckVersionRequest, CreateRequest, CreateTtlRequest, SetAclRequest, SetDataRequest
 
@@ -76,7 +76,7 @@ class Reserve:
         self._by_session: Counter[int] = Counter()
         self._by_path: dict[bytes, list[_Charge]] = {}
 
-    def admit_session(self, session_id: int, requester: Asker) -> bool:
+    def admit_session(self, session_id: int, requester: Requester) -> bool:
         """Return whether a new session fits. Some always do, or no client could connect to delete znodes."""
         host = _host_of(requester)
         if self._sessions.left_bytes(max(self._replica.reserve_bytes, _SESSIONS_BYTES_MIN), host) < _SESSION_BYTES:
@@ -85,7 +85,7 @@ class Reserve:
         self._new_sessions[session_id] = host
         return True
 
-    def check_costs(self, requester: Asker, requests: Sequence[object]) -> list[tuple[int, int]]:
+    def check_costs(self, requester: Requester, requests: Sequence[object]) -> list[tuple[int, int]]:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
         costs = [self._cost(each, requester.identities) for each in requests if type(each) is not CheckVersionRequest]
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
@@ -99,7 +99,7 @@ class Reserve:
                 raise SystemFailureError
         return costs
 
-    def charge(self, requester: Asker, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
+    def charge(self, requester: Requester, txn: Txn, costs: Sequence[tuple[int, int]]) -> None:
         """Charge for a write that has passed `check_costs` and all other checks."""
         pool, host = self._pool_of(requester), _host_of(requester)
         for path, (size, data_bytes) in zip(paths_of(txn), costs, strict=True):
@@ -122,7 +122,7 @@ class Reserve:
                     if not self._by_session[charge.session_id]:
                         del self._by_session[charge.session_id]
 
-    def _pool_of(self, requester: Asker) -> _Pool:
+    def _pool_of(self, requester: Requester) -> _Pool:
         return self._new if requester.is_local or requester.session_id in self._new_sessions else self._old
 
     def _cost(self, request: object, identities: tuple[Identity, ...]) -> tuple[int, int]:
@@ -144,5 +144,5 @@ class Reserve:
         return (_ENTRY_BYTES + len(path) + more if more > 0 else 0), data_bytes
 
 
-def _host_of(requester: Asker) -> str:
+def _host_of(requester: Requester) -> str:
     return requester.identities[0].id if requester.identities else ""

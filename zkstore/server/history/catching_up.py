@@ -84,7 +84,7 @@ class CatchingUp:
     def _read(self, gap: Gap) -> Piece:
         # Imported lazily, to keep startup fast.
         from zkstore.past import missed
-        from zkstore.past.asker import HistoryAsker
+        from zkstore.past.asker import HistoryAccess
         from zkstore.past.files import Files
 
         if self._open is None:
@@ -92,5 +92,5 @@ class CatchingUp:
             self._open = files, missed.PastAcls(files)
         self._open[0].close_replaced()
         replica = self._replica
-        access = HistoryAsker(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         return missed.next_piece(*self._open, gap, access, replica.tree.records.get)

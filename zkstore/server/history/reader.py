@@ -26,7 +26,7 @@ from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.past import tree_at, walk
-from zkstore.past.asker import HistoryAsker
+from zkstore.past.asker import HistoryAccess
 from zkstore.past.clearances import Clearances, TreeThen
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import Lookup
@@ -41,7 +41,7 @@ class Question(NamedTuple):
     """A history request, its requester's access, and the committed zxid at its start. The size limit is approximate."""
 
     request: HistoryRequest
-    access: HistoryAsker
+    access: HistoryAccess
     end_zxid: int
     reply_bytes: int = ANSWER_BYTES
 
@@ -49,7 +49,7 @@ class Question(NamedTuple):
 def question_of(replica: ReplicaState, lookup: Lookup) -> Question:
     """Decode a request that is ready to run. Raises TruncatedRecordError."""
     request = HistoryRequest.decode(Reader(lookup.body))
-    asker = HistoryAsker(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+    asker = HistoryAccess(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
     return Question(request, asker, replica.tree.zxid, min(ANSWER_BYTES, replica.frame_bytes_max // 2))
 
 
@@ -223,7 +223,7 @@ class HistoryReader:
 
 
 def _sessions_for(
-    asker: HistoryAsker, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
+    asker: HistoryAccess, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
 ) -> dict[int, tuple[int, bytes]]:
     """Return the sessions of a historical tree. Only super sees passwords, and sessions that have since ended."""
     if asker.is_super:
