@@ -8,7 +8,7 @@ from zkstore.model import apply
 from zkstore.model.record import CONTAINER_OWNER, ttl_owner
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, SET_DATA, CreateTxn, SetDataTxn
-from zkstore.replica.outstanding import Outstanding, Prospect
+from zkstore.replica.outstanding import ChangeRecord, Outstanding
 
 SESSION = 0x1234
 
@@ -23,8 +23,8 @@ def outstanding(tree: Tree) -> Outstanding:
     return Outstanding(tree)
 
 
-def prospect(zxid: int, **changes: object) -> Prospect:
-    return Prospect(zxid, True, 0, 0, 0, 0, 0, ())._replace(**changes)
+def prospect(zxid: int, **changes: object) -> ChangeRecord:
+    return ChangeRecord(zxid, True, 0, 0, 0, 0, 0, ())._replace(**changes)
 
 
 def test_without_prospects_the_tree_says_it(tree: Tree, outstanding: Outstanding) -> None:

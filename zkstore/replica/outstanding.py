@@ -21,7 +21,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import SetDataFields
 
 
-class Prospect(NamedTuple):
+class ChangeRecord(NamedTuple):
     """A znode's state after txn `zxid`. The zxid is 0 if at most fast-path sets or a fast-path create are outstanding.
 
     `created` counts the children ever created, as a signed 32-bit number. `owner` is the stored owner. `exists` is
@@ -43,16 +43,16 @@ class Prospect(NamedTuple):
         return self.owner != 0 and not is_stored_only(self.owner)
 
 
-make_prospect: Final = partial(tuple.__new__, Prospect)
+make_change_record: Final = partial(tuple.__new__, ChangeRecord)
 """Builds a ChangeRecord from a tuple of its fields, faster than the constructor does."""
 
-GONE: Final = Prospect(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
+GONE: Final = ChangeRecord(0, False, 0, 0, 0, 0, 0, OPEN_ACL)
 """The record of a znode that will not exist."""
 
-NEW_ZNODE: Final = Prospect(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
+NEW_ZNODE: Final = ChangeRecord(0, True, 0, 0, 0, 0, 0, OPEN_ACL)
 """The record shared by all fast-path creates. It needs no zxid, because any later change replaces it."""
 
-ProspectFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
+ChangeRecordFields: TypeAlias = "tuple[int, bool, int, int, int, int, int, tuple[Acl, ...]]"
 """A ChangeRecord or a plain tuple of its fields. Every create builds one, and a plain tuple is much cheaper."""
 
 _Before: TypeAlias = "tuple[ProspectFields | None, SetDataFields | None]"
@@ -74,7 +74,7 @@ class Outstanding:
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
-        self.changes: dict[bytes, ProspectFields] = {}
+        self.changes: dict[bytes, ChangeRecordFields] = {}
         self.sets: dict[bytes, SetDataFields] = {}
         self._new_ephemerals: dict[int, dict[bytes, int]] = {}
         self._undo: dict[bytes, _Before] | None = None
@@ -87,11 +87,11 @@ class Outstanding:
         """Whether a sequence counter will become negative."""
         return any(change[4] < 0 for change in self.changes.values())
 
-    def get(self, path: bytes) -> Prospect | None:
+    def get(self, path: bytes) -> ChangeRecord | None:
         """Return a znode's state after all outstanding txns, or None if it will not exist."""
         change = self.changes.get(path)
         if change is not None:
-            return make_prospect(change) if change[1] else None
+            return make_change_record(change) if change[1] else None
         record = self._tree.records.get(path)
         if record is None:
             return None
@@ -109,9 +109,9 @@ class Outstanding:
             created = children_created(cversion, num_children) if cversion or num_children else 0
         if path in self.sets:
             version = self.sets[path][6]
-        return make_prospect((0, True, version, aversion, created, num_children, owner, acl))
+        return make_change_record((0, True, version, aversion, created, num_children, owner, acl))
 
-    def put(self, path: bytes, change: Prospect) -> None:
+    def put(self, path: bytes, change: ChangeRecord) -> None:
         """Store the change record of a txn that has just been proposed."""
         set_before = self.sets.pop(path, None)
         if self._undo is not None and path not in self._undo:

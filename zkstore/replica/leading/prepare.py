@@ -53,7 +53,7 @@ from zkstore.model.txns import (
     SetAclTxn,
     SetDataTxn,
 )
-from zkstore.replica.outstanding import GONE, Outstanding, Prospect, make_prospect
+from zkstore.replica.outstanding import GONE, ChangeRecord, Outstanding, make_change_record
 from zkstore.wire.multi import MultiRequest
 from zkstore.wire.opcodes import EPHEMERAL_MODES, CreateMode, Opcode
 from zkstore.wire.records import (
@@ -181,9 +181,9 @@ class Preparation:
             kind, created = self._overflow_counter(created)
         self._outstanding.put(
             parent_path,
-            make_prospect((zxid, True, version, aversion, created, num_children + 1, parent_owner, parent_acl)),
+            make_change_record((zxid, True, version, aversion, created, num_children + 1, parent_owner, parent_acl)),
         )
-        self._outstanding.put(path, make_prospect((zxid, True, 0, 0, 0, 0, owner, acl)))
+        self._outstanding.put(path, make_change_record((zxid, True, 0, 0, 0, 0, owner, acl)))
         if owner == session_id:
             self._outstanding.add_ephemeral(owner, path)
         entries = None if acl is OPEN_ACL else acl
@@ -233,7 +233,9 @@ class Preparation:
             raise BadVersionError(path)
         _, _, version, aversion, created, num_children, owner, acl = znode
         version = next_version(version)
-        self._outstanding.put(path, Prospect(context.zxid, True, version, aversion, created, num_children, owner, acl))
+        self._outstanding.put(
+            path, ChangeRecord(context.zxid, True, version, aversion, created, num_children, owner, acl)
+        )
         return SetDataTxn(SET_DATA, context.session_id, context.cxid, context.time_ms, path, request.data, version)
 
     def set_acl(self, context: RequestContext, request: SetAclRequest) -> SetAclTxn:
@@ -249,7 +251,7 @@ class Preparation:
         self._outstanding.put(path, znode._replace(zxid=context.zxid, aversion=aversion, acl=acl))
         return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, aversion)
 
-    def check_reconfig_permission(self, context: RequestContext) -> Prospect:
+    def check_reconfig_permission(self, context: RequestContext) -> ChangeRecord:
         """Return the change record of /zookeeper/config. Raise NoAuthError if the requester may not write it."""
         znode = self._outstanding.get(CONFIG)
         assert znode is not None, "every tree has this znode"
@@ -349,7 +351,9 @@ class Preparation:
         assert znode is not None and parent is not None, f"{path!r} cannot be deleted, because it does not exist"
         self._record_deletion(zxid, path, znode, parent_path, parent)
 
-    def _record_deletion(self, zxid: int, path: bytes, znode: Prospect, parent_path: bytes, parent: Prospect) -> None:
+    def _record_deletion(
+        self, zxid: int, path: bytes, znode: ChangeRecord, parent_path: bytes, parent: ChangeRecord
+    ) -> None:
         self._outstanding.put(path, znode._replace(zxid=zxid, exists=False))
         self._outstanding.put(parent_path, parent._replace(zxid=zxid, num_children=parent.num_children - 1))
 
