@@ -25,7 +25,7 @@ from zkstore.replica.server_alone import alone
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.figures import QuotaStats
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import NoNeighbours
+from zkstore.server.member.companions import NoPeers
 from zkstore.server.member.host import Host
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import GAUGE, Scrape
@@ -47,7 +47,7 @@ class World:
         member = alone(self.replica)
         member.start()
         checkpoints = Checkpoints(tree, self.store, checkpoint_txns=1000)
-        self.host = Host(member, self.store, checkpoints, NoNeighbours())
+        self.host = Host(member, self.store, checkpoints, NoPeers())
         listeners = listen("127.0.0.1", 0, None)
         self.port = ClientPort(
             self.replica,

@@ -29,7 +29,7 @@ from zkstore.replica.member import StateMachine
 from zkstore.server.access.authentication import tls_settings
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import Companions, NoNeighbours
+from zkstore.server.member.companions import NoPeers, Peers
 from zkstore.server.member.disk_tasks import Overrule
 from zkstore.server.member.host import Host
 from zkstore.storage.recovery import Recovered
@@ -60,7 +60,7 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
     return config if ensemble is None or ensemble.successor is None else replace(config, ensemble=ensemble.successor)
 
 
-class Company:
+class Cluster:
     """Manages a server's peers from startup to shutdown. Call `attach` before `run`.
 
     Args:
@@ -135,13 +135,13 @@ class Company:
             self._dispatch(self._member.start)
             nursery.start_soon(takeover.watch_old_servers)
 
-    def _make_peers(self, ensemble: EnsembleConfig | None) -> Companions:
+    def _make_peers(self, ensemble: EnsembleConfig | None) -> Peers:
         if ensemble is None:
-            return NoNeighbours()
+            return NoPeers()
         if ensemble.is_apaches:
-            from zkstore.server.member.observed import Observed
+            from zkstore.server.member.observed import ApachePeers
 
-            return Observed(
+            return ApachePeers(
                 self._member,
                 self._checkpoints,
                 ensemble,
@@ -150,9 +150,9 @@ class Company:
                 certificates=self._certificates,
                 takeover=self.takeover if ensemble.successor is not None else None,
             )
-        from zkstore.server.member.neighbours import Neighbours
+        from zkstore.server.member.neighbours import EnsemblePeers
 
-        return Neighbours(
+        return EnsemblePeers(
             self._member,
             self._store,
             self._checkpoints,

@@ -36,7 +36,7 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.server import addresses_file, crash_dump, descriptors, memory
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
-from zkstore.server.company import Company, after_takeover
+from zkstore.server.company import Cluster, after_takeover
 from zkstore.server.history.catching_up import CatchingUp
 from zkstore.server.history.forgetting import Forgetting
 from zkstore.server.member import boot
@@ -117,7 +117,7 @@ class Service:
             checkpoint_txns=config.checkpoint_txns,
         )
         try:
-            self.cluster = Company(
+            self.cluster = Cluster(
                 config,
                 self.member,
                 store,

@@ -22,7 +22,7 @@ from zkstore.replica.server_alone import alone
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.member import disk_tasks, host
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import NoNeighbours
+from zkstore.server.member.companions import NoPeers
 from zkstore.server.member.disk_tasks import Probe, TaskReport
 from zkstore.server.member.host import Batching, Host
 from zkstore.storage.store import Store
@@ -81,7 +81,7 @@ class World:
         member = alone(self.replica)
         member.start()
         checkpoints = SimpleNamespace(lock=threading.Lock(), go_on=lambda tree: None)
-        self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoNeighbours())
+        self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())
         self.client = self.replica.open_connection(("127.0.0.1", 1))
         self.replica.receive(self.client, greeting())
         self.write_out()

@@ -26,7 +26,7 @@ from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.errors import ConfigError, DiskFullError, InvariantError, StorageError
 from zkstore.server.member import host, neighbours
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.neighbours import Neighbours, TreeSender
+from zkstore.server.member.neighbours import EnsemblePeers, TreeSender
 from zkstore.server.service import Service, open_service
 from zkstore.storage import segment_chain
 from zkstore.storage.catch_up_log import CatchUpLog
@@ -309,7 +309,7 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
             others = third.cluster.peers
-            assert isinstance(others, Neighbours)
+            assert isinstance(others, EnsemblePeers)
             await until(lambda: "find out which is right" in others._last_failure)
             others._warn_at_ms = 0
             await until(lambda: "no clients are served yet" in caplog.text)
@@ -332,7 +332,7 @@ async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
             others = third.cluster.peers
-            assert isinstance(others, Neighbours)
+            assert isinstance(others, EnsemblePeers)
             await until(lambda: third.member.peer.leader_id == leader and others.links.reaches(leader))
             others._warn_at_ms = 0
             await until(

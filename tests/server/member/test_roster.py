@@ -14,7 +14,7 @@ from zkstore.errors import ConfigError
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks
 from zkstore.server.member import boot
-from zkstore.server.member.roster import Roster
+from zkstore.server.member.roster import PeerAddresses
 from zkstore.wire.versions import FIRST
 from zkstore.zab.membership import Member, Membership, PeerAddress, parse
 from zkstore.zab.peer import Peer
@@ -64,11 +64,11 @@ class Agreement:
 
 def make(
     config: Membership = OLD, pending: Membership | None = None, named: Membership = OLD, **facts: Any
-) -> tuple[Roster, Any, Links]:
+) -> tuple[PeerAddresses, Any, Links]:
     peer = Agreement(config, pending, **facts)
     links = Links()
     told = EnsembleConfig(1, named, init_limit=10, sync_limit=5)
-    roster = Roster(
+    roster = PeerAddresses(
         cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.overruled.append, links.agreed.append
     )
     roster.refresh()

@@ -21,7 +21,7 @@ _REMEMBERED_MESSAGES_MAX: Final = 100
 _WARN_INTERVAL_S: Final = 30.0
 
 
-class Companions(Protocol):
+class Peers(Protocol):
     """A member's peers. `NoPeers`, `EnsemblePeers` and `ApachePeers` implement this protocol."""
 
     @property
@@ -64,7 +64,7 @@ class Companions(Protocol):
         """Close the sockets that outlive `run`."""
 
 
-class NoNeighbours:
+class NoPeers:
     """The `Peers` of a standalone server, which has none."""
 
     sources: Final[Mapping[int, Callable[[], None]]] = {}

@@ -21,7 +21,7 @@ from zkstore.errors import DiskFullError, InvariantError, StorageError
 from zkstore.replica.member import StateMachine
 from zkstore.server import memory
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import Companions
+from zkstore.server.member.companions import Peers
 from zkstore.server.member.disk import Disk
 from zkstore.server.member.disk_tasks import Memo, Overrule, Probe, Settle, Task, TaskReport
 from zkstore.storage.store import Store
@@ -77,7 +77,7 @@ class Host:
         member: StateMachine,
         store: Store,
         checkpoints: Checkpoints,
-        peers: Companions,
+        peers: Peers,
         check_memory: Callable[[], None] = lambda: None,
     ) -> None:
         self.headroom_bytes: int | None = None
@@ -105,7 +105,7 @@ class Host:
         }
         self.set_peers(peers)
 
-    def set_peers(self, peers: Companions) -> None:
+    def set_peers(self, peers: Peers) -> None:
         """Send to these peers from now on."""
         self._peers = peers
         self._handlers.update(peers.handlers)

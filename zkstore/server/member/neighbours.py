@@ -23,7 +23,7 @@ from zkstore.server.member.companions import MODES, Attempts
 from zkstore.server.member.disk_tasks import Task
 from zkstore.server.member.member_files import MemberFiles
 from zkstore.server.member.role_metrics import RoleMetrics
-from zkstore.server.member.roster import Roster
+from zkstore.server.member.roster import PeerAddresses
 from zkstore.storage.snapshots import Outgoing
 from zkstore.storage.store import Store
 from zkstore.wire.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
@@ -38,7 +38,7 @@ _RESIGN_POLL_S: Final = 0.005
 _NO_LEADER_WARNING_MS: Final = 3_000
 
 
-class Neighbours:
+class EnsemblePeers:
     """The `Peers` of a member of a zkstore ensemble.
 
     Attributes:
@@ -81,7 +81,7 @@ class Neighbours:
         self._snapshots = TreeSender(store, checkpoints, self.links)
         path = config.config_file
         self._files = None if path is None else MemberFiles(path, config.server_id, config.membership)
-        self._addresses = Roster(
+        self._addresses = PeerAddresses(
             self._peer,
             self.links,
             config,

@@ -88,7 +88,7 @@ class TakeoverHooks(Protocol):
         """Called when the link is lost."""
 
 
-class Observed:
+class ApachePeers:
     """The `Peers` of a server that observes an Apache ensemble."""
 
     def __init__(

@@ -17,7 +17,7 @@ from zkstore.zab.wildcard_hosts import addresses_in, is_place, names_place, with
 logger = logging.getLogger(__name__)
 
 
-class Roster:
+class PeerAddresses:
     """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
 
     `on_client_move` is called with this server's old and new line when its client addresses change. `on_lines_outdated`

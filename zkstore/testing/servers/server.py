@@ -27,7 +27,7 @@ from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import Leading
 from zkstore.server.access import authentication
 from zkstore.server.member import boot
-from zkstore.server.member.neighbours import Neighbours
+from zkstore.server.member.neighbours import EnsemblePeers
 from zkstore.server.service import Service
 from zkstore.testing import environment
 from zkstore.testing.ports import HeldPort
@@ -381,7 +381,7 @@ def _disconnect(service: Service, session_id: int | None) -> None:
 
 
 def _shun(service: Service, server_ids: Sequence[int]) -> None:
-    assert isinstance(service.cluster.peers, Neighbours), "a standalone server has no peers to block"
+    assert isinstance(service.cluster.peers, EnsemblePeers), "a standalone server has no peers to block"
     service.cluster.peers.links.shun(server_ids)
 
 
