@@ -31,7 +31,7 @@ from zkstore.client import (
     connect_blocking,
 )
 from zkstore.client.threads import feeds, objects
-from zkstore.client.threads.twins import Twin
+from zkstore.client.threads.twins import BlockingWrapper
 from zkstore.errors import (
     ConfigError,
     ConnectionLossError,
@@ -47,7 +47,7 @@ from zkstore.testing.servers import Server
 TWINS = [
     twin
     for twin in vars(objects).values()
-    if inspect.isclass(twin) and issubclass(twin, Twin) and twin.__module__ == objects.__name__
+    if inspect.isclass(twin) and issubclass(twin, BlockingWrapper) and twin.__module__ == objects.__name__
     if twin is not objects._BlockingTake  # Its original is a plain context manager, without a class of its own.
 ]
 ORIGINALS = {

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Any, Final
 
 import zkstore.client
-from zkstore.client.threads.twins import Twin
+from zkstore.client.threads.twins import BlockingWrapper
 
 _WIDTH_MAX: Final = 100
 _FOR_THE_CLIENT: Final = "For the client:"
@@ -55,7 +55,9 @@ def _class(kind: type, public: list[type]) -> Iterator[str]:
     if issubclass(kind, Mapping):
         yield "You can read it as a dict."
         members = {name: member for name, member in members.items() if not hasattr(Mapping, name)}
-    shared = [name for name in sorted(members) if issubclass(kind, Twin) and _is_told_elsewhere(members[name])]
+    shared = [
+        name for name in sorted(members) if issubclass(kind, BlockingWrapper) and _is_told_elsewhere(members[name])
+    ]
     if shared:
         yield f"As in `{kind.__name__.removeprefix('Blocking')}`, without `await`: {_listed(shared)}."
     for name in sorted(members.keys() - shared):

@@ -48,11 +48,11 @@ from zkstore.client.threads import green
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
 from zkstore.client.threads.twins import (
-    BlockTwin,
-    LiveTwin,
-    OwnBlockTwin,
+    BlockingWrapper,
+    ContextWrapper,
+    LiveWrapper,
+    OpenableWrapper,
     Shown,
-    Twin,
     asks,
     chains,
     gives,
@@ -78,7 +78,7 @@ log = logging.getLogger("zkstore.client")
 _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None)
 
 
-class BlockingTransaction(Twin[Transaction]):
+class BlockingTransaction(BlockingWrapper[Transaction]):
     """A `Transaction` for threads: `with client.transaction() as both: both.delete("/old").create("/new")`."""
 
     _survives_fork = False  # Recreating it after a fork would lose its pending writes.
@@ -102,7 +102,7 @@ class BlockingTransaction(Twin[Transaction]):
             self._loop.run_sync(self._inner._leave_block)
 
 
-class BlockingHistory(Twin[History]):
+class BlockingHistory(BlockingWrapper[History]):
     """A `History` for threads: `client.history.get_at("/config", client.history.resolve("2h ago"))`."""
 
     facts = waits(History.facts)
@@ -114,7 +114,7 @@ class BlockingHistory(Twin[History]):
     segments = waits(History.segments)
 
 
-class BlockingHeld(Twin[Held]):
+class BlockingHeld(BlockingWrapper[Held]):
     """A `Held` for threads. A thread cannot be cancelled, so it keeps running after a loss until it checks.
 
     with client.lock("/locks/report") as held:
@@ -184,7 +184,7 @@ class BlockingHeld(Twin[Held]):
         in_thread(wait)
 
 
-class BlockingLock(BlockTwin[Lock]):
+class BlockingLock(ContextWrapper[Lock]):
     """A `Lock` for threads. Each thread that enters it waits for its own turn.
 
         with client.lock("/locks/report", timeout_ms=5000) as held:
@@ -296,7 +296,7 @@ class BlockingElection(BlockingLock):
                     raise
 
 
-class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
+class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
     """A `Mirror` for threads. It may change between two look-ups, but `snapshot()` and `items()` are consistent.
 
     with client.mirror("/services") as services:
@@ -355,7 +355,7 @@ class BlockingMirror(LiveTwin[Mirror], Mapping[str, Znode]):
         return self.snapshot().items()
 
 
-class BlockingRegistration(OwnBlockTwin[Registration]):
+class BlockingRegistration(OpenableWrapper[Registration]):
     """A `Registration` for threads: `with client.register("/workers/w1", b"idle") as me: me.update(b"busy")`."""
 
     path = Shown[str]()
@@ -364,7 +364,7 @@ class BlockingRegistration(OwnBlockTwin[Registration]):
     update = waits(Registration.update)
 
 
-class BlockingAnnouncement(OwnBlockTwin[Announcement]):
+class BlockingAnnouncement(OpenableWrapper[Announcement]):
     """An `Announcement` for threads: `with client.announce("/services/api", "10.0.0.7", 8080): serve()`."""
 
     path = Shown[str]()
@@ -373,7 +373,7 @@ class BlockingAnnouncement(OwnBlockTwin[Announcement]):
     update = waits(Announcement.update)
 
 
-class BlockingMembers(LiveTwin[Members[T]], Mapping[str, T]):
+class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
     """A group or a service for threads. It may change between two look-ups, but `items()` is consistent."""
 
     path = Shown[str]()
@@ -436,7 +436,7 @@ class BlockingLiveService(BlockingMembers[Instance]):
         return list(self._now().values())
 
 
-class BlockingLiveSetting(LiveTwin[LiveSetting[T]]):
+class BlockingLiveSetting(LiveWrapper[LiveSetting[T]]):
     """A `LiveSetting` for threads. `validate` runs in the client's thread, so it must not block or use the client.
 
     with client.setting("/config/limit", int, default=10) as limit:
@@ -488,7 +488,7 @@ class BlockingQueueItem(BlockingHeld):
     requeue = asks(QueueItem.requeue)
 
 
-class _BlockingTake(BlockTwin[AbstractAsyncContextManager[QueueItem]]):
+class _BlockingTake(ContextWrapper[AbstractAsyncContextManager[QueueItem]]):
     def __enter__(self) -> BlockingQueueItem:
         return self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
 
@@ -496,7 +496,7 @@ class _BlockingTake(BlockTwin[AbstractAsyncContextManager[QueueItem]]):
         value._fail(error)
 
 
-class BlockingQueue(Twin[Queue]):
+class BlockingQueue(BlockingWrapper[Queue]):
     """A `Queue` for threads: `with client.queue("/jobs").take() as item: work(item.data)`."""
 
     path = Shown[str]()
@@ -511,7 +511,7 @@ class BlockingQueue(Twin[Queue]):
     discard = waits(Queue.discard)
 
 
-class BlockingCounter(Twin[Counter]):
+class BlockingCounter(BlockingWrapper[Counter]):
     """A `Counter` for threads: `number = client.counter("/invoices/last").add(1)`."""
 
     path = Shown[str]()
@@ -519,7 +519,7 @@ class BlockingCounter(Twin[Counter]):
     add = waits(Counter.add)
 
 
-class BlockingBarrier(Twin[Barrier]):
+class BlockingBarrier(BlockingWrapper[Barrier]):
     """A `Barrier` for threads: `client.barrier("/migration").wait()`."""
 
     path = Shown[str]()
@@ -528,7 +528,7 @@ class BlockingBarrier(Twin[Barrier]):
     wait = waits(Barrier.wait)
 
 
-class BlockingDoubleBarrier(Twin[DoubleBarrier]):
+class BlockingDoubleBarrier(BlockingWrapper[DoubleBarrier]):
     """A `DoubleBarrier` for threads: `with client.double_barrier("/steps", 3): compute_my_part()`."""
 
     path = Shown[str]()
@@ -548,7 +548,7 @@ class BlockingDoubleBarrier(Twin[DoubleBarrier]):
                 self.abandon()
 
 
-class BlockingPartitioner(Twin[Partitioner]):
+class BlockingPartitioner(BlockingWrapper[Partitioner]):
     """A `Partitioner` for threads: `client.partitioner("/shards", 16).run(consume)`."""
 
     path = Shown[str]()
@@ -596,7 +596,7 @@ class BlockingPartitioner(Twin[Partitioner]):
         raise SessionLostError("the client is closed")
 
 
-class BlockingClient(Twin[Client]):
+class BlockingClient(BlockingWrapper[Client]):
     """A `Client` for threads, created by `connect_blocking`. Any number of threads may use it at once.
 
     While there is no connection, calls wait; use `time_limit` to limit that.

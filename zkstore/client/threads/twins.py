@@ -41,7 +41,7 @@ P = ParamSpec("P")
 _LOOK_S: Final = 0.05
 
 
-class Twin(Generic[A]):
+class BlockingWrapper(Generic[A]):
     """Wraps an async object for use from threads. Only the loop's thread changes the object itself."""
 
     _survives_fork: ClassVar[bool] = True
@@ -102,7 +102,7 @@ class Twin(Generic[A]):
         return given
 
 
-W = TypeVar("W", bound=Twin[Any])
+W = TypeVar("W", bound=BlockingWrapper[Any])
 
 
 class _Entry(NamedTuple):
@@ -113,7 +113,7 @@ class _Entry(NamedTuple):
     thread: int
 
 
-class BlockTwin(Twin[A]):
+class ContextWrapper(BlockingWrapper[A]):
     """Wraps an async context manager. A subclass's `__enter__` calls `_enter`, and chooses the value for `as`."""
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
@@ -157,7 +157,7 @@ class BlockTwin(Twin[A]):
             raise
 
 
-class OwnBlockTwin(Twin[A]):
+class OpenableWrapper(BlockingWrapper[A]):
     """Wraps an async context manager that returns itself on entry, and that ends silently with its client.
 
     With `wait=False`, and after a fork, the wrapper may be open while the async object still waits for a server.
@@ -271,7 +271,7 @@ class OwnBlockTwin(Twin[A]):
         return BlockingIterator(self._loop_thread, once_entered())
 
 
-class LiveTwin(OwnBlockTwin[A]):
+class LiveWrapper(OpenableWrapper[A]):
     """Wraps a copy that is kept up to date. If it was open at a fork, it reopens in the child.
 
     Attributes:
@@ -318,7 +318,7 @@ class Shown(Generic[T]):
         shown = next((getattr(each, name) for each in originals if hasattr(each, name)), None)
         self.__doc__ = doc_for_threads(shown.__doc__) if isinstance(shown, property) else ""
 
-    def __get__(self, wrapper: Twin[Any] | None, owner: type | None = None) -> T:
+    def __get__(self, wrapper: BlockingWrapper[Any] | None, owner: type | None = None) -> T:
         if wrapper is None:
             return cast("T", self)
         try:
@@ -327,14 +327,14 @@ class Shown(Generic[T]):
             error_for_threads(error)
             raise
 
-    def __set__(self, wrapper: Twin[Any], value: T) -> None:
+    def __set__(self, wrapper: BlockingWrapper[Any], value: T) -> None:
         raise AttributeError(f"{self._name} cannot be set")
 
 
 def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
     """Wrap an async method, so that the calling thread blocks until it has the result."""
 
-    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         if kwargs.get("watch") is not None:
             BlockingWatch.bind(kwargs["watch"], self._loop)
         return self._call(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
@@ -345,7 +345,7 @@ def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Conca
 def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
     """Wrap a synchronous method whose result needs no wrapper."""
 
-    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._loop.run_sync(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
 
     return like(method)(call)
@@ -354,7 +354,7 @@ def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, 
 def gives(method: Callable[Concatenate[Any, P], Any], wrapper: type[W]) -> Callable[Concatenate[Any, P], W]:
     """Wrap a synchronous method whose result needs a wrapper too."""
 
-    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
+    def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
         return self._wrap(wrapper, _bound(self, method, args, kwargs))
 
     return like(method, wrapper.__name__)(call)
@@ -375,13 +375,13 @@ def yields(
 ) -> Callable[Concatenate[Any, P], BlockingIterator[T]]:
     """Wrap a method that returns an async iterator."""
 
-    def call(self: Twin[Any], /, *args: P.args, **kwargs: P.kwargs) -> BlockingIterator[T]:
+    def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> BlockingIterator[T]:
         return self._feed(_bound(self, method, args, kwargs))
 
     return like(method, BlockingIterator.__name__)(call)
 
 
-def _bound(wrapper: Twin[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
+def _bound(wrapper: BlockingWrapper[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
     return lambda: getattr(wrapper._inner, method.__name__)(*args, **kwargs)
 
 
