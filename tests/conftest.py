@@ -29,7 +29,7 @@ from zkstore.testing import environment
 pytest_plugins = ["tests.plugins.selection", "tests.plugins.scheduling", "tests.plugins.own_process"]
 
 if not environment.allows_compiled():
-    quick.passes = None
+    quick.extension = None
 
 # The same examples at every run, others with --hypothesis-seed, and no failure for a machine that has much else to do.
 settings.register_profile(

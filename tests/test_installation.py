@@ -28,7 +28,7 @@ from zkstore.testing import environment
 ROOT = Path(__file__).parents[1]
 BINARY = f"zkstore/quick/_passes{sysconfig.get_config_var('EXT_SUFFIX')}"
 
-needs_extension = pytest.mark.skipif(quick.passes is None, reason="the C extension is not built here")
+needs_extension = pytest.mark.skipif(quick.extension is None, reason="the C extension is not built here")
 
 
 @pytest.fixture
@@ -184,7 +184,7 @@ def test_an_extension_that_does_not_know_a_class_is_refused(monkeypatch: pytest.
         monkeypatch.setattr(quick, name, getattr(quick, name))
     quick.bind(Connection=int)
 
-    assert quick.passes is None
+    assert quick.extension is None
     assert quick.state(is_wanted=True) is quick.ExtensionState.STALE
     assert "has no slot" in quick.error
 

@@ -32,7 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    lines = [f"the C extension is {'not used' if quick.passes is None else 'used'}"]
+    lines = [f"the C extension is {'not used' if quick.extension is None else 'used'}"]
     return lines if _takes_slow_tests(config) else [*lines, "slow tests are left out; CI=true runs them too"]
 
 

@@ -15,6 +15,6 @@ if TYPE_CHECKING:
 @pytest.fixture(scope="session", autouse=True)
 def passes() -> Passes:
     assert not quick.error, "the passes are built, but do not fit the Python"
-    if quick.passes is None:
+    if quick.extension is None:
         pytest.skip("the compiled passes are not built from these sources, or are switched off")
-    return quick.passes
+    return quick.extension

@@ -31,7 +31,7 @@ def play_and_count(counts: array[int]) -> None:
 
 
 if __name__ == "__main__":
-    assert quick.passes is not None
+    assert quick.extension is not None
     before, after = array("q", [0]), array("q", [0])
     for counts in (before, after) * 3:  # The interpreter fills its caches in the first rounds.
         play_and_count(counts)

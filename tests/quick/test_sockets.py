@@ -77,7 +77,7 @@ def story(seed: int) -> list[object]:
 @pytest.mark.parametrize("seed", range(trials(8)))
 def test_the_port_does_the_same_both_ways(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     with_passes = story(seed)
-    monkeypatch.setattr(quick, "passes", None)
+    monkeypatch.setattr(quick, "extension", None)
     for one, other in zip(with_passes, story(seed), strict=True):
         assert one == other
 

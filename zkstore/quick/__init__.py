@@ -46,7 +46,7 @@ MEANINGS: Final = {
 }
 """A description of each state, worded to follow "it runs"."""
 
-passes: Passes | None = None
+extension: Passes | None = None
 """The extension module, if it is built and matches this Python code."""
 
 error = ""
@@ -59,27 +59,27 @@ def state(*, is_wanted: bool) -> ExtensionState:
     """Return the extension's state for a server whose `compiled` setting is `is_wanted`."""
     if not is_wanted:
         return ExtensionState.SWITCHED_OFF
-    return _why_absent if passes is None else ExtensionState.USED
+    return _why_absent if extension is None else ExtensionState.USED
 
 
 def bind(**names: object) -> None:
     """Pass classes and constants to the extension before any server starts. Disable it if they do not match."""
     try:
-        if passes is not None:
-            passes.bind(**names)
+        if extension is not None:
+            extension.bind(**names)
     except TypeError as refusal:
         _refuse(ExtensionState.STALE, str(refusal))
 
 
 def _refuse(why: ExtensionState, said: str = "") -> None:
-    global passes, error, _why_absent
-    passes, error, _why_absent = None, said, why
+    global extension, error, _why_absent
+    extension, error, _why_absent = None, said, why
 
 
 def _load() -> None:
-    global passes
+    global extension
     try:
-        passes = found = import_module(f"{__name__}._passes")
+        extension = found = import_module(f"{__name__}._passes")
         sources = sorted(Path(__file__).parent.glob("[!.]*.[ch]"))
         if found.source_crc != zlib.crc32(b"".join(path.read_bytes() for path in sources)):
             _refuse(ExtensionState.STALE)

@@ -163,7 +163,7 @@ class ReplicaState:
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
         self.settings = settings
-        self.extension = quick.passes if settings.compiled else None
+        self.extension = quick.extension if settings.compiled else None
         self.now_ms = now_ms
         self.time_ms = time_ms
         self.frame_bytes_max = settings.frame_bytes_max

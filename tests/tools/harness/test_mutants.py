@@ -87,7 +87,7 @@ def _set_watches_that_tells_nothing(patch: Patch) -> None:
 
 
 def _an_impatient_leader(patch: Patch) -> None:
-    patch.setattr(quick, "passes", None)  # They would touch the sessions themselves.
+    patch.setattr(quick, "extension", None)  # They would touch the sessions themselves.
     touch = SessionTracker.touch
     patch.setattr(SessionTracker, "touch", lambda self, session_id, *_: touch(self, session_id, 0))
 

@@ -336,7 +336,7 @@ def answers_exchanged(patches: Patches) -> None:
 def carried_out_twice(patches: Patches) -> None:
     """When an answer was slow, the request was sent once more behind the client's back. Both were carried out, though
     it had asked for one."""
-    patches.set(quick, "passes", None)  # They would forward most sets themselves.
+    patches.set(quick, "extension", None)  # They would forward most sets themselves.
 
     def forward(self: Learning, conversation: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         """Some sets of data go twice; for the second answer nobody waits."""
