@@ -65,7 +65,7 @@ def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytes
 
 @pytest.mark.parametrize("state", ["not_built", "stale", "broken"])
 def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
-    advice = quick.MEANINGS[quick.ExtensionState(state)]
+    advice = quick.STATE_DESCRIPTIONS[quick.ExtensionState(state)]
     assert "pip install --force-reinstall --no-cache-dir" in advice
     assert "uv cache clean zkstore" in advice
 

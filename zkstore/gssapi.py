@@ -20,7 +20,7 @@ from typing import Any, Final
 from zkstore import system
 from zkstore.errors import ZkStoreError
 
-UNGUARDED: Final = b"\1\0\0\0"
+NO_SECURITY_LAYER: Final = b"\1\0\0\0"
 """The SASL message for "no security layer" (RFC 4752). The server offers it, and the client accepts it."""
 
 _PRIVATE_CCACHE: Final = "MEMORY:zkstore"
@@ -75,13 +75,13 @@ def use_configuration(file: Path) -> None:
     os.environ["KRB5_CONFIG"] = str(file)
 
 
-def use_keys(keytab: str, principal: str) -> None:
+def use_keytab(keytab: str, principal: str) -> None:
     """Log this process in as `principal` from a keytab, with a private ticket cache. Raises GssError."""
     Credential(CredentialUse.INITIATE, principal, {"client_keytab": keytab, "ccache": _PRIVATE_CCACHE})
     os.environ["KRB5CCNAME"] = _PRIVATE_CCACHE
 
 
-def own_tickets() -> Credential:
+def default_credential() -> Credential:
     """Return the credential in the current user's ticket cache (`kinit`). Raises GssError if there is none."""
     return Credential(CredentialUse.INITIATE, None, {})
 

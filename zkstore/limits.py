@@ -7,14 +7,14 @@ from typing import Final
 FRAME_BYTES_MAX: Final = 0xFFFFF
 """The largest client frame, without its length prefix. This is Apache's default `jute.maxbuffer`, as in clients."""
 
-SERVED_BYTES_MAX: Final = 32 << 20
+REPLY_BYTES_MAX: Final = 32 << 20
 """The largest reply that grows with the number of znodes: enough for the names of two million children.
 
 Apache's server has no such limit. Its Java client accepts replies up to its own `jute.maxbuffer`, and other clients
 accept any size. The Go client's tests list 10,000 children with names of 2,000 bytes.
 """
 
-UNSENT_BYTES_MAX: Final = 2 * SERVED_BYTES_MAX
+UNSENT_BYTES_MAX: Final = 2 * REPLY_BYTES_MAX
 """The unsent replies for one client: two of the largest, or two of the largest znodes if `jute.maxbuffer` is higher.
 
 A pipelining reader on a slow link fits, and a client that never reads is disconnected before it costs more memory than
@@ -115,7 +115,7 @@ Any further ephemerals are deleted first. Otherwise the txn could grow too large
 HISTORY_BYTES_MAX: Final = 1 << 30
 """The default disk budget for log and snapshots before the newest checkpoint. The last verified fallback is kept."""
 
-ORIGINS_AGAIN_BYTES: Final = HISTORY_BYTES_MAX >> 5
+ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 """Clients' origins are logged again after this much log, at about 60 bytes each."""
 
 OUTSTANDING_REQUESTS_MAX: Final = 20_000
@@ -138,7 +138,7 @@ PEER_PART_BYTES_MAX: Final = 64 << 10
 One part takes 64 ms at 1 MB/s, and on a fast link the overhead is negligible.
 """
 
-PEER_HELLO_BYTES_MAX: Final = 2_048
+PEER_HANDSHAKE_BYTES_MAX: Final = 2_048
 """The largest handshake frame between servers. It holds four addresses, or a refusal with its reason.
 
 Only an authenticated member may send more.
@@ -162,7 +162,7 @@ PEER_BULK_BYTES: Final = 1 << 20
 PEER_HANDSHAKE_TIMEOUT_MS: Final = 5_000
 """The time allowed for TLS, the handshake and a link's first message. Apache's `cnxTimeout` has the same default."""
 
-PEER_STRANGERS_MAX: Final = 64
+PEER_PENDING_HANDSHAKES_MAX: Final = 64
 """The most connections to the peer port that have not completed their handshake.
 
 Beyond it, the oldest one from the address with the most is closed. Real members finish within a millisecond.
@@ -171,7 +171,7 @@ Beyond it, the oldest one from the address with the most is closed. Real members
 PEER_VOTES_PER_SECOND_MAX: Final = 1_000
 """The rate limit for votes from one server. An election sends about ten, and a hundred at worst."""
 
-GO_OVER_MS: Final = 60_000
+VERSION_SWITCH_DELAY_MS: Final = 60_000
 """How long all members must support a newer version before the ensemble switches. This leaves time to roll back."""
 
 PEER_SILENCE_TIMEOUT_MS: Final = 10_000
@@ -250,7 +250,7 @@ For the smallest entries, bookkeeping doubles the memory use.
 
 # --- the client library ---------------------------------------------------------------------------
 
-FIRST_ANSWER_BYTES_MAX: Final = 1 << 10
+CONNECT_RESPONSE_BYTES_MAX: Final = 1 << 10
 """The largest first frame that the client accepts. A ConnectResponse has about forty bytes.
 
 A port that seems to send more, as TLS and HTTP ports do, is not a ZooKeeper server. Later replies depend on the

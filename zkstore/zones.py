@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 
-def numbered(host: str) -> str:
+def with_numeric_zone(host: str) -> str:
     """Return `host` with its zone, if any, replaced by the interface's index.
 
     The C library resolves interface names only for link-local addresses, but people also write `::1%lo`. Raises OSError

@@ -157,13 +157,13 @@ def test_a_znode_that_is_closed_during_a_snapshot_stays_closed(
 def test_a_znode_that_is_closed_during_a_restore_keeps_its_data(
     server: OpenServer, old: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    carry_out = executor.carry_out
+    carry_out = executor.execute
 
     async def carry_out_in_a_race(*arguments: Any, **options: Any) -> list[str]:
         await trio.to_thread.run_sync(server.close_app)
         return await carry_out(*arguments, **options)
 
-    monkeypatch.setattr(executor, "carry_out", carry_out_in_a_race)
+    monkeypatch.setattr(executor, "execute", carry_out_in_a_race)
     assert server.ask("/commands/restore", "POST", old, GUEST).status == 403
     assert server.data("/app") == b"new"
 

@@ -16,7 +16,7 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
 from zkstore.net.traffic import Traffic
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import alone
+from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.figures import (
     TRACE_MASK,
@@ -92,7 +92,7 @@ class RecordedServer:
         tree.special[b"/"] = tree.special[CONFIG]._replace(acl=self.acl)
         replica = Replica(tree, settings, now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16))
         replica.watches = SimpleNamespace(watch_count=5)
-        self.member, self.traffic, self.started_ms = alone(replica), Traffic(replica), 0
+        self.member, self.traffic, self.started_ms = standalone_member(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
         self.fsync_ms = Summary()
         self.fsync_ms.add(0, times=5)

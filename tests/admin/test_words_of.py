@@ -10,7 +10,7 @@ import pytest
 
 from tests.admin.test_four_letter_words import RecordedServer
 from tests.replica.world import World
-from zkstore.admin.four_letter_words import words_of
+from zkstore.admin.four_letter_words import word_handlers
 from zkstore.configuration.config import Config
 from zkstore.server.figures import ConnectionStats, DirectorySizes
 
@@ -32,7 +32,7 @@ def test_a_word_that_fails_costs_the_connection_that_asked_and_no_more(
     world = World()
     client = world.client()
     client.create(b"/a", b"here")
-    world.replica.words.update(words_of(Config(data_dir=Path("data"), four_letter_words=frozenset("*")), Broken()))
+    world.replica.words.update(word_handlers(Config(data_dir=Path("data"), four_letter_words=frozenset("*")), Broken()))
 
     with caplog.at_level(logging.ERROR):
         for _ in range(3):

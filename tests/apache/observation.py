@@ -9,9 +9,9 @@ from typing import Any, Final, Protocol
 
 from tests.replica.client import Client
 from tests.zab import harness
-from zkstore.apache.arrival import Arrival
+from zkstore.apache.arrival import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
-from zkstore.apache.interpreter import Interpreter
+from zkstore.apache.interpreter import LeaderAdapter
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.replica.member import StateMachine
@@ -79,7 +79,7 @@ class Observation:
         settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o")
         self.member = StateMachine(settings, self.config, state, self.disk, replica, tail, names_members=False)
         self.link: int | None = None
-        self.interpreter: Interpreter | None = None
+        self.interpreter: LeaderAdapter | None = None
         self.disk_queue: deque[fx.DiskEffect] = deque()
         self.call(self.member.start)
 
@@ -97,7 +97,7 @@ class Observation:
     def connect(self, leader: Leader, *, wants_all: bool = False) -> None:
         """A new connection to whoever leads, up to the point where both have nothing more to say."""
         self.leader = leader
-        self.interpreter = Interpreter(
+        self.interpreter = LeaderAdapter(
             self.replica,
             OBSERVER,
             b"e" * 16,
@@ -184,7 +184,7 @@ class Observation:
             case fx.Send() if effect.link == self.link and self.interpreter is not None:
                 self.interpreter.from_learner(effect.message)
                 self._pass_on()
-            case fx.HangUp() if effect.link == self.link:
+            case fx.CloseLink() if effect.link == self.link:
                 self.ends.append(effect.reason)
                 self.link = self.interpreter = None
             case fx.Stop():
@@ -210,7 +210,7 @@ class Observation:
         arriving, self.interpreter.arriving = self.interpreter.arriving, None
         if arriving is not None:
             assert self.link is not None
-            arrival = Arrival(arriving)
+            arrival = ConvertedSnapshot(arriving)
             self.call(self.member.on_message, self.link, arrival.begin)
             self.call(self.member.on_snapshot_rows, self.link, arrival.slices)
             self.call(self.member.on_message, self.link, arrival.end)

@@ -12,8 +12,8 @@ from tests.trials import trials
 from tools.harness.fake_apache import written
 from tools.harness.fake_apache.server import copied
 from zkstore.apache import alike_znodes, conversion
-from zkstore.apache.arrival import Arrival
-from zkstore.apache.interpreter import Arriving
+from zkstore.apache.arrival import ConvertedSnapshot
+from zkstore.apache.interpreter import ReceivedSnapshot
 from zkstore.apache.snapshot_stream import SnapshotStream
 from zkstore.apache.tree import ApacheTree, split
 from zkstore.errors import ProtocolError
@@ -77,7 +77,7 @@ def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> N
             stream.tree.delete(zxid, path.encode())
         elif number % 31 == 0:
             stream.tree.create(zxid, 1, path.encode() + b"/child", b"", OPEN_ACL, 0, 1)
-    arrived = Arrival(Arriving(stream.tree, 2_000_000)).tree
+    arrived = ConvertedSnapshot(ReceivedSnapshot(stream.tree, 2_000_000)).tree
     assert arrived.digest == sum(digest_of(*row) for row in arrived.records.items()) & DIGEST_MASK
     assert arrived.data_bytes == sum(len(path) + arrived.stat(path).data_length for path in arrived.records)
 

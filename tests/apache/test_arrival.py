@@ -6,8 +6,8 @@ from itertools import chain
 
 from tools.harness.fake_apache.server import Server
 from zkstore.apache import conversion
-from zkstore.apache.arrival import Arrival
-from zkstore.apache.interpreter import Arriving
+from zkstore.apache.arrival import ConvertedSnapshot
+from zkstore.apache.interpreter import ReceivedSnapshot
 from zkstore.model.tree import Tree
 
 KEPT = (
@@ -17,9 +17,9 @@ KEPT = (
 """By a tree, of its znodes and beside them."""
 
 
-def arrival_of(server: Server) -> Arrival:
+def arrival_of(server: Server) -> ConvertedSnapshot:
     """Of the newest tree; making it uses that up."""
-    return Arrival(Arriving(server.trees[-1], len(server.bodies)))
+    return ConvertedSnapshot(ReceivedSnapshot(server.trees[-1], len(server.bodies)))
 
 
 def test_what_a_learner_is_told_is_a_tree_with_its_digest() -> None:

@@ -21,7 +21,7 @@ def records_of(tree: ApacheTree) -> dict[bytes, bytes]:
 
 def test_an_empty_server_becomes_our_empty_tree() -> None:
     tree = base()
-    conversion.settle(tree, 0)
+    conversion.clean_up(tree, 0)
     assert records_of(tree) == Tree.new().records
 
 
@@ -33,7 +33,7 @@ def test_passwords_are_those_that_apache_derives() -> None:
 def test_ephemerals_without_a_session_go_and_their_parents_hear_of_it() -> None:
     tree = base()
     tree.create(3, 1, b"/e", b"", tree.acls[-1], 5, 1)
-    settled = conversion.settle(tree, 9)
+    settled = conversion.clean_up(tree, 9)
     assert settled.orphans == [b"/e"]
     assert records_.stat_of(records_of(tree)[b"/"]).pzxid == 9
 
@@ -41,7 +41,7 @@ def test_ephemerals_without_a_session_go_and_their_parents_hear_of_it() -> None:
 def test_the_members_of_the_old_ensemble_are_forgotten() -> None:
     tree = base()
     tree.create(3, 1, b"/zookeeper/config", b"server.1=a:1:2;3", READ_ACL, 0, 1)
-    settled = conversion.settle(tree, 9)
+    settled = conversion.clean_up(tree, 9)
     assert settled.old_members == b"server.1=a:1:2;3"
     record = records_of(tree)[b"/zookeeper/config"]
     assert (records_.data_of(record), records_.stat_of(record).data_length) == (b"", 0)
@@ -61,7 +61,7 @@ def test_what_lies_below_quotas_is_counted_anew() -> None:
         1,
     ):
         tree.create(zxid, 1, path, data, tree.acls[-1], 0, zxid)
-    conversion.settle(tree, 9)
+    conversion.clean_up(tree, 9)
     record = records_of(tree)[b"/zookeeper/quota/app/zookeeper_stats"]
     assert records_.data_of(record) == b"count=2,bytes=5"
     assert records_.stat_of(record).mzxid == 6

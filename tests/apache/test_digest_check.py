@@ -50,7 +50,7 @@ def test_our_tree_stays_the_same_as_that_of_a_server_whose_txns_it_takes(
 
 def follow(theirs: ApacheTree, bodies: list[bytes]) -> None:
     """Have both trees take the txns, and compare them after each."""
-    conversion.settle(theirs, 0)
+    conversion.clean_up(theirs, 0)
     tree = ours(theirs, 0)
     digest = ApacheDigest(tree)
     for body in bodies:

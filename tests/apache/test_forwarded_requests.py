@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkstore.apache.forwarded_requests import NEVER_DONE, is_readable
+from zkstore.apache.forwarded_requests import REJECTED_DELETE, is_readable
 from zkstore.model.acl import OPEN_ACL
 from zkstore.wire.jute import Reader
 from zkstore.wire.multi import TERMINATOR
@@ -19,7 +19,7 @@ CREATE = CreateRequest(b"/a", b"data", OPEN_ACL, 0).encode()
     [
         (Opcode.CREATE, CREATE),
         (Opcode.SET_DATA, SetDataRequest(b"/a", None, -1).encode()),
-        (Opcode.DELETE, NEVER_DONE),
+        (Opcode.DELETE, REJECTED_DELETE),
         (Opcode.MULTI, TERMINATOR),
         (Opcode.CREATE_SESSION, bytes(20)),
         (Opcode.CLOSE_SESSION, b""),
@@ -36,4 +36,4 @@ def test_a_write_that_ends_early_is_not(opcode: int) -> None:
 
 
 def test_what_stands_in_its_place_deletes_the_root_which_nobody_can() -> None:
-    assert DeleteRequest.decode(Reader(NEVER_DONE)) == DeleteRequest(b"/", -1)
+    assert DeleteRequest.decode(Reader(REJECTED_DELETE)) == DeleteRequest(b"/", -1)

@@ -17,7 +17,7 @@ from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
 from tools.harness.fake_apache.server import copied
 from zkstore.apache import conversion, packets, txns
-from zkstore.apache.interpreter import DoubtfulLeaderError, Interpreter, StrangerError, TakenNumberError
+from zkstore.apache.interpreter import ForeignEnsembleError, LeaderAdapter, ServerIdTakenError, StaleLeaderError
 from zkstore.apache.packets import Packet
 from zkstore.errors import BadVersionError, MarshallingError, ProtocolError
 from zkstore.wire.opcodes import CreateMode, Opcode
@@ -92,7 +92,7 @@ def test_a_leader_that_has_less_than_was_committed_is_only_then_a_stranger_if_it
 
     with pytest.raises(ProtocolError, match="was committed here") as refused:
         observation.connect(Leader(ensemble))
-    assert not isinstance(refused.value, StrangerError)
+    assert not isinstance(refused.value, ForeignEnsembleError)
     assert observation.replica.tree.records == before
 
 
@@ -115,7 +115,7 @@ def test_nobody_follows_under_the_number_of_a_voter() -> None:
     ensemble, observation = Ensemble(4), Observation(follows=True)
     ensemble.members = b"server.1=a:1:2:participant\nserver.%d=b:1:2:participant;2181\nversion=0" % OBSERVER
 
-    with pytest.raises(TakenNumberError, match=f"server {OBSERVER} "):
+    with pytest.raises(ServerIdTakenError, match=f"server {OBSERVER} "):
         observation.connect(Leader(ensemble))
 
 
@@ -265,7 +265,7 @@ def test_a_leader_without_a_quorum_takes_nothing_back_that_may_have_been_acknowl
     observation.keeps_zxid = lambda epoch: end_zxid
     observation.crash()
     ensemble.elect(lost=3)
-    with pytest.raises(DoubtfulLeaderError):
+    with pytest.raises(StaleLeaderError):
         observation.connect(Leader(ensemble))
     assert observation.disk.end[0] == end_zxid
     observation.lose()
@@ -276,7 +276,7 @@ def test_a_leader_without_a_quorum_takes_nothing_back_that_may_have_been_acknowl
 
 
 def test_an_unknown_txn_after_a_whole_tree_is_the_leaders_fault() -> None:
-    interpreter = Interpreter(Observation().replica, 7, bytes(16), expect=lambda zxid, digest: None)
+    interpreter = LeaderAdapter(Observation().replica, 7, bytes(16), expect=lambda zxid, digest: None)
     interpreter.feed(Packet(packets.LEADER_INFO, 1 << 32, written.i32(packets.PROTOCOL_VERSION)).encode())
     interpreter.feed(Packet(packets.SNAP, 1 << 32 | 1).encode() + written.stream(written.snapshot()))
     unknown = Packet(packets.INFORM, 1 << 32 | 2, written.body(1 << 32 | 2, 99, b"")).encode()

@@ -211,5 +211,5 @@ def test_sync_and_pings_are_answered_behind_what_was_written_before(ensemble: En
     assert [packet.kind for packet in answers] == [packets.INFORM, packets.INFORM, packets.SYNC]
     leader.ping()
     assert exchanged(leader) == [Packet(packets.PING, ensemble.zxid)]
-    exchanged(leader, Packet(packets.PING, ensemble.zxid, packets.heard([(SESSION, 30_000)])))
+    exchanged(leader, Packet(packets.PING, ensemble.zxid, packets.touched_sessions([(SESSION, 30_000)])))
     assert leader.heard == [(SESSION, 30_000)]

@@ -24,9 +24,9 @@ def taken(stream: PacketStream) -> list[Packet]:
             "00000010 0000000000000000 00000014 0000000000000065 00010000 0000000000000000 ffffffff",
         ),
         (Packet(packets.ACK, 5 << 32), "00000003 0000000500000000 ffffffff ffffffff"),
-        (Packet(packets.PING, 7, packets.heard([])), "00000005 0000000000000007 00000000 ffffffff"),
+        (Packet(packets.PING, 7, packets.touched_sessions([])), "00000005 0000000000000007 00000000 ffffffff"),
         (
-            Packet(packets.PING, 7, packets.heard([(SESSION, 30_000)])),
+            Packet(packets.PING, 7, packets.touched_sessions([(SESSION, 30_000)])),
             "00000005 0000000000000007 0000000c 6500000000000001 00007530 ffffffff",
         ),
         (

@@ -7,8 +7,8 @@ import pytest
 from tests.exchange.held import loaded
 from tools.harness.fake_apache.server import Server, copied
 from zkstore.apache import conversion
-from zkstore.apache.interpreter import Arriving, StrangerError
-from zkstore.apache.same_ensemble import refuse_stranger
+from zkstore.apache.interpreter import ForeignEnsembleError, ReceivedSnapshot
+from zkstore.apache.same_ensemble import check_same_ensemble
 from zkstore.model.tree import Tree
 
 
@@ -23,33 +23,33 @@ def test_each_later_state_of_the_same_ensemble_is_taken(seed: int) -> None:
     server.run(60)
     here = ours(server, 40)
     for zxid in range(40, 61):
-        refuse_stranger(here, Arriving(server.trees[zxid], zxid))
+        check_same_ensemble(here, ReceivedSnapshot(server.trees[zxid], zxid))
 
 
 def test_a_tree_in_which_nothing_is_left_of_ours_is_refused() -> None:
     server = Server(1)
     server.run(60)
-    with pytest.raises(StrangerError, match="none of the znodes"):
-        refuse_stranger(ours(server, 40), Arriving(server.trees[60], 60))
+    with pytest.raises(ForeignEnsembleError, match="none of the znodes"):
+        check_same_ensemble(ours(server, 40), ReceivedSnapshot(server.trees[60], 60))
 
 
 def test_another_ensembles_tree_is_refused() -> None:
     server, other = Server(1), Server(2)
     server.run(40)
     other.run(90)
-    with pytest.raises(StrangerError):
-        refuse_stranger(ours(server, 40), Arriving(other.trees[90], 90))
+    with pytest.raises(ForeignEnsembleError):
+        check_same_ensemble(ours(server, 40), ReceivedSnapshot(other.trees[90], 90))
 
 
 @pytest.mark.parametrize("is_known", [False, True])
 def test_an_older_state_is_refused_whoever_sends_it(is_known: bool) -> None:
     server = Server(1)
     server.run(40)
-    with pytest.raises(StrangerError, match="behind this server's 0x28"):
-        refuse_stranger(ours(server, 40), Arriving(server.trees[39], 39), is_known=is_known)
+    with pytest.raises(ForeignEnsembleError, match="behind this server's 0x28"):
+        check_same_ensemble(ours(server, 40), ReceivedSnapshot(server.trees[39], 39), is_known=is_known)
 
 
 def test_a_server_that_has_nothing_yet_takes_any() -> None:
     server = Server(1)
     server.run(40)
-    refuse_stranger(Tree.new(), Arriving(server.trees[40], 40))
+    check_same_ensemble(Tree.new(), ReceivedSnapshot(server.trees[40], 40))

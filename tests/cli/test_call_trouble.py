@@ -15,6 +15,6 @@ def test_only_a_loopback_port_without_a_listener_gets_the_warning(capsys: pytest
         port = held.getsockname()[1]
         call_trouble.warn_if_nothing_listens(f"localhost:{port}/app")
         assert "nothing listens there. `zkstore serve` starts a server" in capsys.readouterr().err
-        assert call_trouble.nothing_listens(f"localhost:{port},zk1.example:{port}") == ""
+        assert call_trouble.no_listener_hint(f"localhost:{port},zk1.example:{port}") == ""
         held.listen()
-        assert call_trouble.nothing_listens(f"127.0.0.1:{port}") == ""
+        assert call_trouble.no_listener_hint(f"127.0.0.1:{port}") == ""

@@ -8,7 +8,7 @@ import pytest
 from tests.storage.histories import History, create
 from zkstore.cli import backup, export, import_, main
 from zkstore.exchange.apache import layout
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 
 
@@ -26,7 +26,7 @@ def directory(tmp_path: Path, history: History) -> Path:
     store.append(history.fill(40))
     history.checkpoint(store)
     store.append(history.fill(10))
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
     return root
 
 

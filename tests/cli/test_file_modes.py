@@ -10,7 +10,7 @@ import pytest
 
 from tests.storage.histories import History
 from zkstore.cli import main
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Ensemble, Server
 
@@ -39,7 +39,7 @@ def fill(root: Path) -> None:
     history.checkpoint(store)
     store.snapshots.take(store.checkpoint, history.tree.zxid)
     store.append(history.fill(5))
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
 
 
 def test_a_servers_files_are_for_its_owner_alone(tmp_path: Path) -> None:

@@ -129,19 +129,19 @@ def test_ports_beyond_the_last_one_are_not_wished_for() -> None:
 
 
 def test_variables_that_are_for_one_server_alone_are_for_none_of_several() -> None:
-    for_one = {f"ZKSTORE_{name.upper()}": "1" for name in local_ensemble.OF_ONE_SERVER}
+    for_one = {f"ZKSTORE_{name.upper()}": "1" for name in local_ensemble.PER_SERVER_SETTINGS}
     of_an_image = {"ZOOKEEPER_SERVER_ID": "5", "ZOOKEEPER_SECURE_CLIENT_PORT": "2281", "ZOO_MY_ID": "5"}
     for_all = {"ZKSTORE_SKIP_ACL": "yes", "ZOOKEEPER_TICK_TIME": "500", "PATH": "/bin"}
-    assert local_ensemble.inherited(for_one | of_an_image | for_all) == for_all
+    assert local_ensemble.inherited_environment(for_one | of_an_image | for_all) == for_all
 
 
 def test_a_server_s_log_becomes_ours_with_its_number(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     record = {"time": "now", "level": "warning", "logger": "x", "message": "it is so", "path": "/a"}
 
-    local_ensemble.pass_on(2, json.dumps(record))
+    local_ensemble.relay_log_line(2, json.dumps(record))
     for line in ("Traceback (most recent call last):", "[]", '{"level": "loud"}', "3"):
-        local_ensemble.pass_on(3, line)
+        local_ensemble.relay_log_line(3, line)
 
     assert [(each.levelname, each.getMessage()) for each in caplog.records] == [
         ("WARNING", "server 2: it is so path=/a"),
@@ -153,7 +153,7 @@ def test_a_server_s_log_becomes_ours_with_its_number(caplog: pytest.LogCaptureFi
 
 
 def test_what_a_server_logs_is_not_sifted_again(caplog: pytest.LogCaptureFixture) -> None:
-    local_ensemble.pass_on(1, json.dumps({"level": "debug", "message": "a detail"}))
+    local_ensemble.relay_log_line(1, json.dumps({"level": "debug", "message": "a detail"}))
     assert caplog.messages == ["server 1: a detail"]
 
 

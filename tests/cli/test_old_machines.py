@@ -17,7 +17,7 @@ import trio
 from tests.waiting import wait_until
 from zkstore.cli.takeover import old_machines
 from zkstore.cli.takeover.old_machines import OldServer
-from zkstore.cli.takeover.shell_lines import ProcessPlace, line, way_back
+from zkstore.cli.takeover.shell_lines import ProcessLocator, control_script, restart_instructions
 
 pytestmark = pytest.mark.thorough
 
@@ -38,10 +38,10 @@ class Machine:
         self._shells: list[subprocess.Popen[str]] = []
 
     def shell(
-        self, place: ProcessPlace | None = None, commands: str = ""
+        self, place: ProcessLocator | None = None, commands: str = ""
     ) -> tuple[subprocess.Popen[str], Callable[[str], str]]:
         """A new one, and what it answers to a word; to none, what it says by itself. It finds `commands` first."""
-        script = line(place or ProcessPlace(pid_file=str(self._pid_file)), HOLD_MS)
+        script = control_script(place or ProcessLocator(pid_file=str(self._pid_file)), HOLD_MS)
         environ = {**os.environ, "PATH": f"{commands}:{os.environ['PATH']}"}
         shell = subprocess.Popen(
             ["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environ
@@ -206,7 +206,7 @@ esac
 """
     )
     docker.chmod(0o755)
-    shell, say = machine.shell(ProcessPlace(container="zk1"), str(tmp_path))
+    shell, say = machine.shell(ProcessLocator(container="zk1"), str(tmp_path))
     for word in words:
         if word == "revive":
             machine.follower.kill()
@@ -219,11 +219,14 @@ esac
 
 
 def test_a_service_is_kept_out_and_let_in_again(tmp_path: Path) -> None:
-    script = line(ProcessPlace(service="zookeeper"), HOLD_MS)
+    script = control_script(ProcessLocator(service="zookeeper"), HOLD_MS)
     assert "/etc/systemd/system/zookeeper.service.d" in script and "Restart=no" in script
-    assert "zookeeper.service" in way_back(ProcessPlace(service="zookeeper"))
+    assert "zookeeper.service" in restart_instructions(ProcessLocator(service="zookeeper"))
     assert subprocess.run(["sh", "-n", "-c", script], check=False).returncode == 0
-    assert subprocess.run(["sh", "-n", "-c", line(ProcessPlace(container="zk"), 1)], check=False).returncode == 0
+    assert (
+        subprocess.run(["sh", "-n", "-c", control_script(ProcessLocator(container="zk"), 1)], check=False).returncode
+        == 0
+    )
 
 
 def command(path: Path, text: str) -> None:
@@ -235,11 +238,11 @@ def test_a_service_without_a_main_process_is_found_in_its_control_group(machine:
     group = Path("/proc/self/cgroup").read_text().splitlines()[-1].split(":", 2)[2]
     command(tmp_path / "systemctl", f"case $3 in MainPID) echo 0 ;; ControlGroup) echo '{group}' ;; esac")
     command(tmp_path / "pgrep", f"echo {machine.follower.pid}")
-    _, say = machine.shell(ProcessPlace(service="zookeeper"), str(tmp_path))
+    _, say = machine.shell(ProcessLocator(service="zookeeper"), str(tmp_path))
     assert say(f"look {machine.port:04X}") == "follows"
     command(tmp_path / "systemctl", "case $3 in MainPID) echo 0 ;; ControlGroup) echo /another.service ;; esac")
     with pytest.raises(AssertionError, match="absent"):
-        machine.shell(ProcessPlace(service="zookeeper"), str(tmp_path))
+        machine.shell(ProcessLocator(service="zookeeper"), str(tmp_path))
 
 
 @pytest.mark.parametrize(("policy", "answer"), [("", "able"), ("no", "able"), ("always", "restarts")])
@@ -248,7 +251,7 @@ def test_podman_4_does_for_a_container_without_a_restart_policy(
 ) -> None:
     """This test stands for the container's first process, of which ZooKeeper is a child."""
     command(tmp_path / "docker", f"case $3 in *Pid*) echo {os.getpid()} ;; *Policy*) echo {policy} ;; *) false ;; esac")
-    _, say = machine.shell(ProcessPlace(container="zk1"), str(tmp_path))
+    _, say = machine.shell(ProcessLocator(container="zk1"), str(tmp_path))
     assert say(f"look {machine.port:04X}") == "follows"
     assert say("check") == answer
     assert say("fence") == ("fenced" if answer == "able" else "unfenced")
@@ -276,7 +279,7 @@ def test_a_plan_checks_each_old_machine_and_says_in_one_line_what_is_wrong(
 ) -> None:
     server = OldServer(1, "zk1", 2888, 3888, is_voter=True)
     leader = OldServer(2, "zk2", machine.port if follows else 1, 3888, is_voter=True)
-    found = trio.run(old_machines.objections, [server], leader, run, ProcessPlace(str(tmp_path / pid_file)))
+    found = trio.run(old_machines.check_all, [server], leader, run, ProcessLocator(str(tmp_path / pid_file)))
     assert [objection in each and "\n" not in each for each in found] == ([True] if objection else [])
     assert not machine.is_stopped()
     assert capfd.readouterr().err == ""

@@ -25,7 +25,7 @@ async def test_an_old_machine_may_call_at_any_address_of_this_one(monkeypatch: p
     monkeypatch.setattr(trio, "open_tcp_listeners", addresses_of_a_name)
     old = [OldServer(number, f"zk{number}", 2888, 3888, is_voter=True) for number in range(len(listeners))]
     async with AsyncExitStack() as stack:
-        reception = await stack.enter_async_context(old_machines.reception("op1:9000"))
+        reception = await stack.enter_async_context(old_machines.listen_for_shells("op1:9000"))
         for server, listener in zip(old, listeners, strict=True):
             secret = re.search(r"echo ([0-9a-f]+)", reception.line(server, "script"))
             assert secret is not None

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from zkstore.cli.shell import program
-from zkstore.cli.shell.access import concerning
+from zkstore.cli.shell.access import match_acl
 from zkstore.client import OPEN_ACL, Acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity, digest_id
@@ -25,30 +25,30 @@ def test_every_entry_that_gives_the_permission_is_named() -> None:
         Acl(31, "digest", digest_id(b"eve:secret")),
         Acl(1, "ip", "10.0.0.0/8"),
     )
-    assert concerning(acl, ME).granting(acls.READ) == ["world:anyone", "digest:bob", "ip:10.0.0.0/8"]
-    assert concerning(acl, ME).granting(acls.WRITE) == ["digest:bob"]
-    assert concerning(acl, ME[:1]).granting(acls.WRITE) == []
+    assert match_acl(acl, ME).granting(acls.READ) == ["world:anyone", "digest:bob", "ip:10.0.0.0/8"]
+    assert match_acl(acl, ME).granting(acls.WRITE) == ["digest:bob"]
+    assert match_acl(acl, ME[:1]).granting(acls.WRITE) == []
 
 
 def test_what_needs_no_entry_is_told_too() -> None:
-    assert concerning(OPEN_ACL, []).granting(acls.ADMIN) == ["world:anyone"]
-    assert concerning((), ME).granting(acls.ADMIN) == ["an empty ACL"]
-    assert concerning((Acl(1, "digest", "eve:x"),), [Identity("super", "")]).granting(acls.ADMIN) == ["super"]
+    assert match_acl(OPEN_ACL, []).granting(acls.ADMIN) == ["world:anyone"]
+    assert match_acl((), ME).granting(acls.ADMIN) == ["an empty ACL"]
+    assert match_acl((Acl(1, "digest", "eve:x"),), [Identity("super", "")]).granting(acls.ADMIN) == ["super"]
 
 
 def test_who_sees_no_digests_is_not_the_user_who_may_administer() -> None:
-    ours = concerning((Acl(1, "world", "anyone"), Acl(31, "digest", "bob:x")), ME)
+    ours = match_acl((Acl(1, "world", "anyone"), Acl(31, "digest", "bob:x")), ME)
     assert ours.granting(acls.WRITE) == ours.perhaps_granting(acls.WRITE) == []
     assert ours.other_passwords == ["digest:bob"]
 
 
 def test_what_alone_can_have_shown_the_acl_is_about_us() -> None:
-    ours = concerning((Acl(3, "digest", "bob:x"), Acl(31, "digest", "eve:x")), ME)
+    ours = match_acl((Acl(3, "digest", "bob:x"), Acl(31, "digest", "eve:x")), ME)
     assert ours.granting(acls.WRITE) == ["digest:bob"]
 
 
 def test_a_password_that_cannot_be_judged_leaves_it_open() -> None:
-    ours = concerning((Acl(1, "world", "anyone"), Acl(3, "digest", "bob:x")), ME)
+    ours = match_acl((Acl(1, "world", "anyone"), Acl(3, "digest", "bob:x")), ME)
     assert ours.granting(acls.WRITE) == []
     assert ours.perhaps_granting(acls.WRITE) == ["digest:bob"]
     assert ours.perhaps_granting(acls.READ) == []

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from zkstore.cli.shell import conversation
 from zkstore.cli.shell.commands import COMMANDS
-from zkstore.cli.shell.conversation import Joining, read_commands
+from zkstore.cli.shell.conversation import LineJoiner, read_commands
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import INTERRUPTED, Settings
 from zkstore.cli.shell.syntax import data_of, quote_left_open, split
@@ -186,7 +186,7 @@ def test_a_quote_is_open_where_a_word_lacks_its_end_however_the_text_comes(parts
 @given(st.lists(TEXT.map(lambda text: text.replace("\n", "") + "\n"), max_size=5))
 def test_no_line_is_lost(lines: list[str]) -> None:
     def joined() -> Iterator[str]:
-        joining = Joining()
+        joining = LineJoiner()
         for line in lines:
             yield from joining.add(line)
         yield from joining.flush()

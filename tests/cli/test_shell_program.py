@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from zkstore.cli.shell import conversation, program
-from zkstore.cli.shell.commands import COMMANDS, ends_with_answer
+from zkstore.cli.shell.commands import COMMANDS, is_one_shot
 from zkstore.cli.shell.shell import Settings
 from zkstore.client.session import one_shot
 from zkstore.testing.servers import Server
@@ -17,7 +17,7 @@ from zkstore.testing.servers import Server
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
     with pytest.MonkeyPatch.context() as patch, Server(history_enabled="true") as server:
-        patch.setattr(one_shot, "AT_ONCE_S_MAX", 60.0)  # a busy machine may need longer than people would wait
+        patch.setattr(one_shot, "OPEN_S_MAX", 60.0)  # a busy machine may need longer than people would wait
         assert program._run_blocking(settings(server.address), ["create", "/app", "one"]) == 0
         assert program._run_blocking(settings(server.address), ["create", "/app/below", "two"]) == 0
         logging.disable()  # it runs in this process, and what it logs might come between the shell's own lines
@@ -101,7 +101,7 @@ def test_where_no_server_answers_nothing_was_asked() -> None:
 
 @pytest.mark.parametrize("command", ["get -w /app", "get /app watch", "watch /app", "addWatch /app", "connect there:1"])
 def test_what_goes_on_after_its_answer_needs_an_event_loop(command: str) -> None:
-    assert not ends_with_answer(command.split())
+    assert not is_one_shot(command.split())
     assert program._run_blocking(settings("127.0.0.1:1"), command.split()) is None
 
 

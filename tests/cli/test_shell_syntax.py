@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import COMMANDS
-from zkstore.cli.shell.reference import PAGES, is_asked, overview
+from zkstore.cli.shell.reference import PAGES, overview, wants_help
 from zkstore.cli.shell.syntax import CommandLine, UsageError, check_path, parse_acl, split
 from zkstore.model.acl import Acl
 
@@ -158,7 +158,7 @@ def test_one_command_is_explained_with_an_example(line: str, capsys: pytest.Capt
 
 
 def test_a_word_that_asks_for_help_may_be_data() -> None:
-    assert not is_asked(["/a", "--", "-h"])
+    assert not wants_help(["/a", "--", "-h"])
 
 
 @pytest.mark.parametrize(

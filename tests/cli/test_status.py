@@ -343,9 +343,9 @@ def test_lone_servers_of_this_machine_are_found_and_judged_apart(
 
 
 def test_servers_that_know_a_member_in_common_are_one_ensemble() -> None:
-    def knowing(name: str, *ports: int) -> local_servers.ServerHere:
+    def knowing(name: str, *ports: int) -> local_servers.RunningServer:
         members = frozenset(("host", port) for port in ports)
-        return local_servers.ServerHere(Path(name), frozenset(), "", "", ServerAddresses(members=members))
+        return local_servers.RunningServer(Path(name), frozenset(), "", "", ServerAddresses(members=members))
 
     servers = [knowing("a", 1, 2), knowing("lone"), knowing("b", 3, 4), knowing("x", 9), knowing("c", 2, 3)]
     groups = [[str(server.data_dir) for server in group] for group in local_servers.by_ensemble(servers)]

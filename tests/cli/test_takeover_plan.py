@@ -41,5 +41,5 @@ def test_all_is_well_where_each_new_server_follows_a_leader_or_all_have_taken_ov
     reports: list[tuple[str, int]], is_well: bool
 ) -> None:
     found = [NewServer(Address("new", 2181), {"stage": stage, "epoch": epoch}) for stage, epoch in reports]
-    assert plan.are_well(found) is is_well
-    assert not plan.are_well([*found, NewServer(Address("gone", 2181), {}, "no answer")])
+    assert plan.are_healthy(found) is is_well
+    assert not plan.are_healthy([*found, NewServer(Address("gone", 2181), {}, "no answer")])

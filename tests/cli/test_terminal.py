@@ -188,5 +188,5 @@ def test_a_stream_that_is_closed_or_full_is_told_of_where_it_matters(command: st
 
 def test_what_an_encoding_lacks_is_escaped_and_drawings_stay_drawings() -> None:
     terminal.prepare_streams()
-    assert "├── größe 東\udce9".encode("latin-1", terminal.SHOWN) == b"|-- gr\xf6\xdfe \\u6771\\xe9"
-    assert "größe\udce9".encode("utf-8", terminal.SHOWN) == "größe\\xe9".encode()
+    assert "├── größe 東\udce9".encode("latin-1", terminal.ESCAPE_HANDLER) == b"|-- gr\xf6\xdfe \\u6771\\xe9"
+    assert "größe\udce9".encode("utf-8", terminal.ESCAPE_HANDLER) == "größe\\xe9".encode()

@@ -8,7 +8,7 @@ import pytest
 from zkstore.configuration.config import Config, load
 from zkstore.configuration.ensemble_config import EnsembleConfig, find_server_id
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import PEERS_NAMES
+from zkstore.net.certificates import PEER_SETTING_NAMES
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.proof import EnsembleSecret
 from zkstore.server.access import authentication
@@ -300,7 +300,7 @@ def test_servers_talk_by_tls_where_it_is_asked_for(tmp_path: Path) -> None:
     assert ensemble.tls is not None
     assert ensemble.tls.files == [Path("/tls/me.pem"), Path("/tls/ca.pem")]
     assert (ensemble.tls.versions, ensemble.tls.checks_names) == ({ssl.TLSVersion.TLSv1_3}, False)
-    assert ensemble.tls.names is PEERS_NAMES
+    assert ensemble.tls.names is PEER_SETTING_NAMES
     assert "secret" not in repr(ensemble)
 
     changing = ensemble_of(tmp_path, *THREE, "portUnification=true", *tls[:3])

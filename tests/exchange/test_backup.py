@@ -11,7 +11,7 @@ from tests.storage.histories import History, create, delete, open_session, same,
 from tests.trials import trials
 from zkstore.errors import DamageError, DirectoryUnusableError, FormatTooNewError, StorageError
 from zkstore.exchange import backup
-from zkstore.exchange.backup import Written
+from zkstore.exchange.backup import BackupSummary
 from zkstore.exchange.restore import restore
 from zkstore.inspection.backup_format import BLOCK_BYTES, MAGIC, NAME
 from zkstore.inspection.checking import check
@@ -40,7 +40,9 @@ def history(tmp_path: Path) -> History:
     return history
 
 
-def written(tmp_path: Path, name: str = "backup", *, zxid: int | None = None, with_history: bool = False) -> Written:
+def written(
+    tmp_path: Path, name: str = "backup", *, zxid: int | None = None, with_history: bool = False
+) -> BackupSummary:
     with open_source(tmp_path / "data") as source, (tmp_path / name).open("wb") as file:
         return backup.write(source, file, zxid=zxid, with_history=with_history)
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.exchange.held import loaded
 from zkstore.errors import DamageError, DirectoryUnusableError, StorageError
-from zkstore.exchange.new_directory import land
+from zkstore.exchange.new_directory import create_data_directory
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
 from zkstore.model.paths import CONFIG
@@ -29,7 +29,7 @@ def some_tree(zxid: int = 0x300000007) -> Tree:
 
 
 def landed(root: Path, tree: Tree, accepted: int = 0, current: int = 0) -> None:
-    land(root, sorted(tree.records.items()), dict(tree.sessions), tree.zxid, Epochs(accepted, current))
+    create_data_directory(root, sorted(tree.records.items()), dict(tree.sessions), tree.zxid, Epochs(accepted, current))
 
 
 def test_a_tree_lands_whole_and_the_log_goes_on_after_it(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_no_server_begins_with_an_empty_tree_where_another_one_is_being_brought(
             Store.open(tmp_path)
         yield from sorted(tree.records.items())
 
-    land(tmp_path, znodes(), dict(tree.sessions), tree.zxid, Epochs(0, 0))
+    create_data_directory(tmp_path, znodes(), dict(tree.sessions), tree.zxid, Epochs(0, 0))
     Store.open(tmp_path).close()
 
 
@@ -88,7 +88,7 @@ def test_a_tree_after_which_no_leader_could_have_an_epoch_is_refused(
 ) -> None:
     records = sorted(Tree.new().records.items())
     with pytest.raises(StorageError, match="no server could start on this tree"):
-        land(tmp_path / "new", records, {}, zxid, Epochs(accepted, 0), gives_up_later=gives_up_later)
+        create_data_directory(tmp_path / "new", records, {}, zxid, Epochs(accepted, 0), gives_up_later=gives_up_later)
     assert not (tmp_path / "new").exists()
 
 
@@ -132,7 +132,7 @@ def test_nothing_is_left_of_a_tree_that_broke_off(tmp_path: Path) -> None:
     (tmp_path / "there").mkdir()
     for root in (tmp_path / "there", tmp_path / "new" / "below"):
         with pytest.raises(DamageError, match="broken"):
-            land(root, broken(), SESSIONS, 7, Epochs(0, 0))
+            create_data_directory(root, broken(), SESSIONS, 7, Epochs(0, 0))
     assert list((tmp_path / "there").iterdir()) == []
     assert not (tmp_path / "new" / "below").exists()
 
@@ -160,7 +160,9 @@ def test_a_tree_with_something_in_it_is_never_of_zxid_0(tmp_path: Path) -> None:
 def test_clients_that_have_seen_later_zxids_can_come_back(tmp_path: Path) -> None:
     """These are below the first epoch that the new server begins, and it knows them as taken back."""
     tree = some_tree()
-    land(tmp_path, sorted(tree.records.items()), SESSIONS, tree.zxid, Epochs(5, 4), gives_up_later=True)
+    create_data_directory(
+        tmp_path, sorted(tree.records.items()), SESSIONS, tree.zxid, Epochs(5, 4), gives_up_later=True
+    )
     store = Store.open(tmp_path)
     assert store.log.epochs == Epochs(1005, 4)
     assert store.log.discarded_zxids == (tree.zxid, 1006 << 32)

@@ -11,7 +11,7 @@ from zkstore.model.apply import apply
 from zkstore.model.origins import Origin, OriginNote
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CLOSE_SESSION, ERROR, MULTI, SET_ACL, CloseSessionTxn, ErrorTxn, MultiTxn, SetAclTxn, Txn
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 
 EPOCH = 1 << 32
@@ -50,7 +50,7 @@ def make(root: Path, *, purges: bool = False, closes: bool = True) -> Made:
         store.log.drop_before(store.snapshots.all()[0].zxid, at_most=100)
     tree = history.tree
     if closes:
-        store.close(CleanNote(tree.zxid, tree.digest, START_MS + 60_000))
+        store.close(ShutdownMarker(tree.zxid, tree.digest, START_MS + 60_000))
     else:
         store.close()
     return Made(root, history, states_of(history))

@@ -10,13 +10,13 @@ import pytest
 from tests.inspection.directories import Made, make
 from tests.storage.histories import History, create, flip, flip_in_file, rewrite_segment
 from zkstore.exchange import backup
-from zkstore.inspection.checking import Checked, check
+from zkstore.inspection.checking import CheckResult, check
 from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
 from zkstore.storage.store import Store
 
 
-def checked(root: Path) -> Checked:
+def checked(root: Path) -> CheckResult:
     with open_source(root) as source:
         return check(source, lambda _: None)
 

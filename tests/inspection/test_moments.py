@@ -136,11 +136,11 @@ def test_what_is_no_moment_is_refused_with_examples(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["2h ago", "now", "14:00", "yesterday 14:00:05", "today 9:00 +02:00"])
 def test_a_moment_can_be_told_so_that_it_is_the_same_later(text: str) -> None:
-    told = moments.lasting(text, NOW_MS)
+    told = moments.to_absolute(text, NOW_MS)
     for meaning in (moments.time_ms_of, moments.last_ms_of):
         assert meaning(told, NOW_MS + 100_000_000) == meaning(text, NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["0x100000007", "42", "2026-03-01T14:00", "2026-03-01"])
 def test_a_moment_that_is_always_the_same_is_told_as_it_was_written(text: str) -> None:
-    assert moments.lasting(text, NOW_MS) == text
+    assert moments.to_absolute(text, NOW_MS) == text

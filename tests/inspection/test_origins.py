@@ -98,7 +98,7 @@ def test_origins_kept_in_step_with_versions_are_those_of_the_whole_log(tmp_path:
     store.append([story.add(create(b"/a/b", b""), notes=[OriginNote(zxid + 3, SESSION, THERE)])])
     store.close()
     with open_source(tmp_path) as source:
-        origins = source.origins(up_to_zxid=znode_versions.begin_of(source))
+        origins = source.origins(up_to_zxid=znode_versions.history_start(source))
         found = [
             origins.at(version.session_id, version.zxid)
             for version in znode_versions.versions(source, b"/a", has_children=True, origins=origins)

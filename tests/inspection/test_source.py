@@ -19,11 +19,11 @@ from zkstore.cli.main import main
 from zkstore.cli.shell.text import java_date
 from zkstore.errors import FormatTooNewError, StorageError
 from zkstore.inspection import backup_format, directory_facts
-from zkstore.inspection.facts import Reach
+from zkstore.inspection.facts import ZxidRange
 from zkstore.inspection.source import open_source
 from zkstore.storage import checked_json
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
 
@@ -43,7 +43,7 @@ def test_the_facts_of_a_directory(made: Made) -> None:
         assert facts.kind == "data directory"
         assert facts.problems == []
         assert (facts.start.zxid, facts.end.zxid) == (0, made.end)
-        assert facts.reach == [Reach(0, made.end)]
+        assert facts.reach == [ZxidRange(0, made.end)]
         assert facts.has_segments
         assert facts.checkpoint is not None
         assert facts.checkpoint.znodes == len(made.states[facts.checkpoint.zxid])
@@ -157,7 +157,7 @@ def test_what_another_user_keeps_to_himself_is_one_sentence(made: Made, monkeypa
     def refuse(path: Path, log_directory: Path | None) -> None:
         raise PermissionError(errno.EACCES, "Permission denied", str(path / "log" / "data.mdb"))
 
-    monkeypatch.setattr(directory_facts, "of_directory", refuse)
+    monkeypatch.setattr(directory_facts, "open_directory", refuse)
     with pytest.raises(
         StorageError, match=r"log/data\.mdb: cannot be read: Permission denied\. Run this as the server's user"
     ):
@@ -170,7 +170,7 @@ def test_a_snapshot_stands_for_itself(made: Made) -> None:
     for place in (path, path / "data.mdb"):
         with open_source(place) as source:
             assert source.info.kind == "snapshot"
-            assert source.info.reach == [Reach(zxid, zxid)]
+            assert source.info.reach == [ZxidRange(zxid, zxid)]
             assert dict(source.view().znodes()) == made.states[zxid]
             assert list(source.txns()) == []
             with pytest.raises(StorageError, match="no log here"):
@@ -221,13 +221,13 @@ def test_a_tree_from_elsewhere_has_no_past_in_the_log(tmp_path: Path) -> None:
     store.append(History().fill(3))
     incoming = store.begin_incoming()
     incoming.put(list(other.tree.records.items()))
-    mark = Mark(other.tree.zxid, other.tree.digest, other.segments[-1].crc, restarts_log=True)
+    mark = ImageMark(other.tree.zxid, other.tree.digest, other.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, other.tree.sessions)
     store.checkpoint.replace_by(incoming.path)  # and the power goes before the log is restarted
     store.close()
     with open_source(tmp_path) as source:
         assert "came from elsewhere" in source.info.problems[0]
-        assert source.info.reach == [Reach(mark.zxid, mark.zxid)]
+        assert source.info.reach == [ZxidRange(mark.zxid, mark.zxid)]
         assert dict(source.view().znodes()) == other.tree.records
 
 
@@ -238,7 +238,7 @@ def test_a_purged_log_reaches_back_to_the_oldest_image_and_older_images_stand_al
     store.log.drop_before(second, at_most=100)
     store.close()
     with open_source(made.root) as source:
-        assert source.info.reach == [Reach(first, first), Reach(second, made.end)]
+        assert source.info.reach == [ZxidRange(first, first), ZxidRange(second, made.end)]
         assert dict(source.view(first).znodes()) == made.states[first]
         with pytest.raises(StorageError, match="cannot be seen any more"):
             source.view(first + 1)

@@ -11,7 +11,7 @@ from tests.storage.histories import SESSION, History, create, delete, open_sessi
 from zkstore.errors import StorageError
 from zkstore.inspection import znode_versions
 from zkstore.inspection.source import open_source
-from zkstore.inspection.znode_versions import What, blame
+from zkstore.inspection.znode_versions import ChangeKind, blame
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.paths import CONFIG
@@ -46,10 +46,12 @@ def test_versions_are_the_changes_of_the_record(made: Made) -> None:
             found = [
                 (
                     each.zxid,
-                    None if each.what is What.DELETED else (each.czxid, each.version, each.data, each.acl, each.owner),
+                    None
+                    if each.what is ChangeKind.DELETED
+                    else (each.czxid, each.version, each.data, each.acl, each.owner),
                 )
                 for each in znode_versions.versions(source, path)
-                if each.what is not What.FOUND
+                if each.what is not ChangeKind.FOUND
             ]
             assert found == expected, path
 
@@ -64,11 +66,11 @@ def test_a_znode_created_anew_is_another_one(tmp_path: Path) -> None:
     with open_source(tmp_path) as source:
         found = list(znode_versions.versions(source, b"/a"))
     assert [(each.what, each.czxid, each.part, each.parts) for each in found] == [
-        (What.CREATED, EPOCH + 2, 0, 0),
-        (What.DELETED, EPOCH + 2, 0, 0),
-        (What.CREATED, EPOCH + 4, 1, 3),
-        (What.DATA, EPOCH + 4, 2, 3),
-        (What.DELETED, EPOCH + 4, 3, 3),
+        (ChangeKind.CREATED, EPOCH + 2, 0, 0),
+        (ChangeKind.DELETED, EPOCH + 2, 0, 0),
+        (ChangeKind.CREATED, EPOCH + 4, 1, 3),
+        (ChangeKind.DATA, EPOCH + 4, 2, 3),
+        (ChangeKind.DELETED, EPOCH + 4, 3, 3),
     ]
     assert [(each.was, each.data) for each in found[2:]] == [(None, b"2"), (b"2", b"3"), (b"3", None)]
 
@@ -91,7 +93,7 @@ def test_an_ephemeral_that_ends_with_its_session_is_told(made: Made) -> None:
     with open_source(made.root) as source:
         created, deleted = znode_versions.versions(source, b"/app/other")
     assert created.owner == OTHER_SESSION
-    assert (deleted.what, deleted.ends_session, deleted.session_id) == (What.DELETED, True, OTHER_SESSION)
+    assert (deleted.what, deleted.ends_session, deleted.session_id) == (ChangeKind.DELETED, True, OTHER_SESSION)
 
 
 def test_children_that_come_and_go_are_told_where_wanted(made: Made) -> None:
@@ -100,9 +102,9 @@ def test_children_that_come_and_go_are_told_where_wanted(made: Made) -> None:
         full = list(znode_versions.versions(source, b"/app", has_children=True))
     assert [each for each in full if not each.child] == plain
     told = [(each.what, each.child) for each in full if each.child]
-    assert (What.CHILD_CREATED, b"a") in told
-    assert (What.CHILD_DELETED, b"null") in told
-    assert (What.CHILD_DELETED, b"other") in told
+    assert (ChangeKind.CHILD_CREATED, b"a") in told
+    assert (ChangeKind.CHILD_DELETED, b"null") in told
+    assert (ChangeKind.CHILD_DELETED, b"other") in told
     assert all(b"/" not in child for _, child in told)
     cversion = records_.stat_of(made.states[made.end][b"/app"]).cversion
     assert len(told) == cversion
@@ -111,10 +113,10 @@ def test_children_that_come_and_go_are_told_where_wanted(made: Made) -> None:
 def test_what_was_there_when_history_begins_is_found(tmp_path: Path) -> None:
     purged = make(tmp_path / "data", purges=True)
     with open_source(purged.root) as source:
-        begin = znode_versions.begin_of(source)
+        begin = znode_versions.history_start(source)
         found = list(znode_versions.versions(source, b"/app/a"))
         assert begin > EPOCH
-        assert found[0].what is What.FOUND
+        assert found[0].what is ChangeKind.FOUND
         assert (found[0].czxid, found[0].data) == (EPOCH + 5, records_.data_of(purged.states[begin][b"/app/a"]))
         assert found[-1].data == b"m"
         with pytest.raises(StorageError, match="history begins at"):
@@ -123,13 +125,13 @@ def test_what_was_there_when_history_begins_is_found(tmp_path: Path) -> None:
 
 def test_a_session_has_a_life(made: Made) -> None:
     with open_source(made.root) as source:
-        lives = znode_versions.lives(source, {SESSION, OTHER_SESSION, 77, 0})
+        lives = znode_versions.session_lifetimes(source, {SESSION, OTHER_SESSION, 77, 0})
     assert lives.keys() == {SESSION, OTHER_SESSION, 77}
     assert (lives[SESSION].opened_zxid, lives[SESSION].is_alive) == (EPOCH + 1, True)
     other = lives[OTHER_SESSION]
     assert (other.opened_zxid, other.is_alive, other.timeout_ms) == (EPOCH + 2, False, 30_000)
     assert other.closed_zxid > other.opened_zxid
-    assert lives[77] == znode_versions.SessionLife(77)
+    assert lives[77] == znode_versions.SessionLifetime(77)
 
 
 def test_blame_names_the_last_change_of_each_aspect(made: Made) -> None:

@@ -90,7 +90,7 @@ class FuzzedRequest(NamedTuple):
 def routes_of(service: Service) -> list[tuple[str, str]]:
     """Method and path of all routes that a server has, so that a new one is tried without a word here."""
     routes = [*(each for source in http_answers.SOURCES for each in source(service.view))]
-    return sorted({(route.method, route.path) for route in [*routes, *opening.of_server(service).routes]})
+    return sorted({(route.method, route.path) for route in [*routes, *opening.for_server(service).routes]})
 
 
 def request_for(random: Random, method: str, path: str) -> FuzzedRequest:

@@ -24,7 +24,7 @@ from tests.waiting import DEADLINE_S, until, wait_until
 from tools.harness.raw_client import RawClient, create, get_data, request
 from zkstore.client import Client, WatchEvent
 from zkstore.client import connect as connect_to
-from zkstore.client.resuming import Resumption
+from zkstore.client.resuming import ResumableWatch
 from zkstore.errors import HistoryError, NoAuthError, NoNodeError, UnimplementedError
 from zkstore.inspection.source import open_source
 from zkstore.model.acl import digest_id
@@ -250,7 +250,7 @@ def follow(hosts: str, after: int, expected: Told, meanwhile: Callable[[], None]
     async def main() -> None:
         auth = [("digest", SUPER.encode())]  # who alone is told of what is gone
         async with connect_to(hosts, timeout_ms=20_000, auth=auth) as client, trio.open_nursery() as nursery:
-            nursery.start_soon(Resumption(client, "/w", after, tell).run)
+            nursery.start_soon(ResumableWatch(client, "/w", after, tell).run)
             await trio.to_thread.run_sync(meanwhile)
             await until(lambda: len(told) >= len(expected), lambda: told)
             await trio.sleep(0.3)  # for what may come twice

@@ -95,7 +95,7 @@ def test_siblings_are_what_creates_one_by_one_make(tree: Tree, created_before: i
     txns.append(create(b"/p/gone", b"again"))
     for each in (tree, one_by_one):
         apply.delete(each, 7, b"/p/gone")
-    siblings = apply.Siblings(tree, b"/p")
+    siblings = apply.CreateBatch(tree, b"/p")
     for zxid, txn in enumerate(txns, 8):
         assert siblings.create(zxid, txn) == apply.create(one_by_one, zxid, txn)
     siblings.finish()

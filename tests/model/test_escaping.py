@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.model.escaping import in_json, in_lines, is_text, on_a_line, without_controls
+from zkstore.model.escaping import escape_controls, escape_json, escape_line, escape_lines, is_text
 
 ORDINARY = "größe 東京 שלום سلام می‌خواهم हिन्दी 👩‍👩‍👧 🏴󠁧󠁢󠁥󠁮󠁧󠁿 a\u00a0b C:\\data"
 
@@ -26,41 +26,41 @@ ORDINARY = "größe 東京 שלום سلام می‌خواهم हिन्द�
     ],
 )
 def test_what_steers_takes_one_line_and_can_be_read(text: str, shown: str) -> None:
-    assert on_a_line(text) == shown
+    assert escape_line(text) == shown
 
 
 def test_letters_of_all_scripts_and_emoji_stay() -> None:
-    for escape in (on_a_line, in_lines, without_controls, in_json):
+    for escape in (escape_line, escape_lines, escape_controls, escape_json):
         assert escape(ORDINARY) == ORDINARY
     assert is_text(ORDINARY.encode())
 
 
 def test_lines_keep_their_ends_and_tabs_but_nothing_goes_back_to_a_lines_beginning() -> None:
-    assert in_lines("a\tb\r\nc\nd") == "a\tb\r\nc\nd"
-    assert in_lines("password: \rharmless\x08\x0b") == "password: \\rharmless\\x08\\x0b"
+    assert escape_lines("a\tb\r\nc\nd") == "a\tb\r\nc\nd"
+    assert escape_lines("password: \rharmless\x08\x0b") == "password: \\rharmless\\x08\\x0b"
 
 
 def test_colours_stay_where_they_are_ours() -> None:
-    assert in_lines("\x1b[31mred\x1b[0m\x1b[2J", has_colours=True) == "\x1b[31mred\x1b[0m\\x1b[2J"
-    assert in_lines("\x1b[31mred") == "\\x1b[31mred"
+    assert escape_lines("\x1b[31mred\x1b[0m\x1b[2J", has_colours=True) == "\x1b[31mred\x1b[0m\\x1b[2J"
+    assert escape_lines("\x1b[31mred") == "\\x1b[31mred"
 
 
 def test_programs_find_names_as_they_are_but_for_controls() -> None:
-    assert without_controls("a\u202eb") == "a\u202eb"
-    assert without_controls("a\x1bb") == "a\\x1bb"
+    assert escape_controls("a\u202eb") == "a\u202eb"
+    assert escape_controls("a\x1bb") == "a\\x1bb"
 
 
 @given(st.text())
 def test_json_means_the_same(text: str) -> None:
-    shown = in_json(json.dumps({"a": text}, ensure_ascii=False))
+    shown = escape_json(json.dumps({"a": text}, ensure_ascii=False))
     assert json.loads(shown) == {"a": text}
-    assert on_a_line(shown) == shown
+    assert escape_line(shown) == shown
 
 
 @given(st.text())
 def test_nothing_is_escaped_twice(text: str) -> None:
-    assert on_a_line(on_a_line(text)) == on_a_line(text)
-    assert in_lines(in_lines(text)) == in_lines(text)
+    assert escape_line(escape_line(text)) == escape_line(text)
+    assert escape_lines(escape_lines(text)) == escape_lines(text)
 
 
 def test_text_is_what_has_no_controls_but_those_that_lay_it_out() -> None:

@@ -9,17 +9,17 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.forget_orders import (
     FORGOTTEN,
     SUPER_ACL,
-    ForgetOrder,
     ForgetReport,
+    ForgetRequest,
     decode_report,
     encode,
     encode_report,
-    orders,
+    find_requests,
     path_of,
 )
-from zkstore.model.forgetting import Wanted
+from zkstore.model.forgetting import ForgetTarget
 
-WANTED = Wanted("/äpp/db".encode(), with_subtree=True)
+WANTED = ForgetTarget("/äpp/db".encode(), with_subtree=True)
 
 
 def history(data: bytes, acl: tuple[Acl, ...] = SUPER_ACL) -> History:
@@ -31,17 +31,17 @@ def history(data: bytes, acl: tuple[Acl, ...] = SUPER_ACL) -> History:
 def test_an_order_is_found_with_who_gave_it_until_it_was_carried_out() -> None:
     tree = history(encode(WANTED, "somebody at a host")).tree
     stat = tree.stat(path_of("one"))
-    assert orders(tree) == [ForgetOrder(WANTED, "somebody at a host", stat.ctime_ms, stat.czxid, "one")]
-    assert orders(tree, stat.czxid) == []
+    assert find_requests(tree) == [ForgetRequest(WANTED, "somebody at a host", stat.ctime_ms, stat.czxid, "one")]
+    assert find_requests(tree, stat.czxid) == []
 
 
 def test_what_others_than_super_may_have_made_is_none() -> None:
-    assert orders(history(encode(WANTED, "me"), OPEN_ACL).tree) == []
+    assert find_requests(history(encode(WANTED, "me"), OPEN_ACL).tree) == []
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"{}", b'{"path": "/a"}', b"\xff", b"[" * 9_000])
 def test_what_says_nothing_is_none(data: bytes) -> None:
-    assert orders(history(data).tree) == []
+    assert find_requests(history(data).tree) == []
 
 
 def test_a_report_is_read_as_it_was_written_and_by_older_versions() -> None:

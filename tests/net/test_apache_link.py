@@ -16,23 +16,23 @@ from tests.apache.observation import Observation
 from tests.authority import Authority
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
-from zkstore.apache.interpreter import Interpreter
-from zkstore.apache.quorum_login import QuorumLogin
+from zkstore.apache.interpreter import LeaderAdapter
+from zkstore.apache.quorum_login import QuorumAuth
 from zkstore.configuration.config import load
 from zkstore.net import apache_link
-from zkstore.net.apache_link import ApacheLink, NoLeaderError, Proof, find_leader
+from zkstore.net.apache_link import ApacheLink, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.certificates import Certificates, TlsSettings
-from zkstore.net.peers.frames import Answer, encode_answer
+from zkstore.net.peers.frames import HelloReply, encode_hello_reply
 from zkstore.wire.versions import FIRST
 from zkstore.zab.membership import Member, PeerAddress
 
 pytestmark = pytest.mark.trio
 
-PLAIN = Proof()
+PLAIN = QuorumCredentials()
 
 
-def new_interpreter() -> Interpreter:
-    return Interpreter(Observation().replica, 101, bytes(16), expect=lambda zxid, digest: None)
+def new_interpreter() -> LeaderAdapter:
+    return LeaderAdapter(Observation().replica, 101, bytes(16), expect=lambda zxid, digest: None)
 
 
 async def serve_leader(epoch: int, stream: trio.abc.Stream) -> None:
@@ -57,7 +57,7 @@ async def hang(stream: trio.abc.Stream) -> None:
 
 async def ask(
     *handlers: Callable[[trio.abc.Stream], Awaitable[None]],
-    proof: Proof = PLAIN,
+    proof: QuorumCredentials = PLAIN,
     context: ssl.SSLContext | None = None,
 ) -> tuple[ApacheLink | None, str]:
     """Look for a leader among servers that behave like this, numbered from 1; whom it finds, or why nobody."""
@@ -89,7 +89,7 @@ async def test_who_hangs_up_without_a_word_may_want_to_be_spoken_to_otherwise() 
     link, reasons = await ask(hang_up)
     assert link is None
     assert "sslQuorum" in reasons and "quorum.auth.enableSasl" in reasons
-    _, reasons = await ask(hang_up, proof=Proof(were_accepted=True))
+    _, reasons = await ask(hang_up, proof=QuorumCredentials(were_accepted=True))
     assert reasons.endswith("closes the connection without an answer: it does not lead")
 
 
@@ -99,8 +99,8 @@ async def test_who_is_no_server_of_apaches_is_told_for_what_it_is() -> None:
         await stream.send_all(words)
         await trio.sleep_forever()
 
-    ours = Answer(FIRST, 1, b"", "you are none of us", None)
-    words = encode_answer(ours), b"HTTP/1.1 400 Bad Request\r\n", b"\x15\x03\x03\0\2\2\x50"
+    ours = HelloReply(FIRST, 1, b"", "you are none of us", None)
+    words = encode_hello_reply(ours), b"HTTP/1.1 400 Bad Request\r\n", b"\x15\x03\x03\0\2\2\x50"
     _, reasons = await ask(*(partial(say, each) for each in words))
     zkstore, web, secure = reasons.split("; ")
     assert "speaks TLS: set sslQuorum=true" in secure
@@ -125,7 +125,7 @@ async def test_who_says_nothing_may_not_expect_what_this_server_was_told_of(monk
     link, reasons = await ask(hang)
     assert link is None
     assert reasons.endswith("has not answered within 0.01 s: it hangs")
-    link, reasons = await ask(hang, proof=Proof(login=lambda: QuorumLogin("zk", "secret", "nonce")))
+    link, reasons = await ask(hang, proof=QuorumCredentials(login=lambda: QuorumAuth("zk", "secret", "nonce")))
     assert link is None
     assert reasons.endswith("it hangs, or expects no log-in (zkstore.observeUser)")
 
@@ -149,12 +149,16 @@ async def test_a_certificate_that_is_not_accepted_is_said_on_either_side(tmp_pat
     leader = Certificates(TlsSettings(theirs.server_file, ca_file=theirs.ca_file))
 
     trusting = Certificates(TlsSettings(ours.server_file, ca_file=theirs.ca_file), dials=True)
-    link, reasons = await ask(partial(serve_leader, 1), proof=Proof(trusting.dialling_context), context=leader.context)
+    link, reasons = await ask(
+        partial(serve_leader, 1), proof=QuorumCredentials(trusting.dialling_context), context=leader.context
+    )
     assert link is None
     assert "does not accept this server's certificate" in reasons or "does not trust our certificate" in reasons
 
     doubting = Certificates(TlsSettings(theirs.server_file, ca_file=ours.ca_file), dials=True)
-    link, reasons = await ask(partial(serve_leader, 1), proof=Proof(doubting.dialling_context), context=leader.context)
+    link, reasons = await ask(
+        partial(serve_leader, 1), proof=QuorumCredentials(doubting.dialling_context), context=leader.context
+    )
     assert link is None
     assert "the other server's certificate is not accepted" in reasons
 
@@ -167,7 +171,7 @@ async def test_a_leader_that_hangs_up_without_an_alert_may_refuse_the_certificat
     context = Certificates(TlsSettings(ours.server_file, ca_file=theirs.ca_file), dials=True).dialling_context
     assert context is not None
     context.options = context.options & ~ssl.OP_IGNORE_UNEXPECTED_EOF | options
-    _, reasons = await ask(partial(serve_leader, 1), proof=Proof(context), context=leader.context)
+    _, reasons = await ask(partial(serve_leader, 1), proof=QuorumCredentials(context), context=leader.context)
     assert "does not accept this server's certificate (ssl.quorum.keyStore.location)" in reasons
 
 
@@ -199,7 +203,7 @@ async def test_a_leader_is_dialled_only_with_the_protocols_and_ciphers_of_the_se
         assert ensemble is not None and ensemble.is_apaches and ensemble.tls is not None
         return Certificates(ensemble.tls, dials=True)
 
-    proof = Proof(certificates(ours).dialling_context)
+    proof = QuorumCredentials(certificates(ours).dialling_context)
     for line in (ours, theirs):
         link, _ = await ask(partial(serve_leader, 1), proof=proof, context=certificates(line).context)
         assert (link is not None) == (line == ours)
@@ -209,7 +213,7 @@ async def test_a_leader_shows_a_certificate_for_the_host_that_was_dialled(tmp_pa
     authority = Authority(tmp_path)
     settings = partial(TlsSettings, ca_file=authority.ca_file, checks_names=True)
     ours = Certificates(settings(authority.server_file), dials=True)
-    proof = Proof(ours.dialling_context, ours.checks_names)
+    proof = QuorumCredentials(ours.dialling_context, ours.checks_names)
 
     link, reasons = await ask(partial(serve_leader, 1), proof=proof, context=ours.context)
     assert (link is not None, reasons) == (True, "")

@@ -268,7 +268,7 @@ async def test_files_are_looked_at_every_few_seconds(
         await trio.sleep(60)
         assert held.context is before
         replace_file(authority.server_file, authority.server("next").read_bytes())
-        await trio.sleep(1.5 * file_watch.LOOK_EVERY_S)
+        await trio.sleep(1.5 * file_watch.POLL_INTERVAL_S)
         assert held.context is not before
         nursery.cancel_scope.cancel()
 

@@ -7,11 +7,11 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.net.log_throttle import LINE_EVERY_MS, Repetition
+from zkstore.net.log_throttle import LINE_EVERY_MS, LogThrottle
 
 
 def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None:
-    lines = Repetition()
+    lines = LogThrottle()
     assert [lines.should_log("full", now_ms) for now_ms in (0, 0, 10, 999)] == [True, False, False, False]
     assert lines.should_log("slow", 10)
     assert lines.due(999) == []
@@ -23,7 +23,7 @@ def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None
 
 
 def test_what_is_not_said_any_more_is_forgotten() -> None:
-    lines = Repetition()
+    lines = LogThrottle()
     for number in range(1_000):
         lines.should_log(str(number), 0)
     assert lines.due(LINE_EVERY_MS) == []
@@ -32,7 +32,7 @@ def test_what_is_not_said_any_more_is_forgotten() -> None:
 
 @given(steps=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 700)), max_size=100))
 def test_lines_and_counts_add_up_and_come_once_a_second(steps: list[tuple[str, int]]) -> None:
-    lines = Repetition()
+    lines = LogThrottle()
     now_ms = 0
     written: dict[str, list[int]] = {"a": [], "b": []}
     told = 0

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from zkstore.admin.four_letter_words import words_of
+from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import Client, connect
 from zkstore.configuration.config import Config
 from zkstore.net.http.messages import Request, Response
@@ -28,7 +28,7 @@ OWNER = {"scheme": "owner"}
 class Browser:
     """A caller that keeps its cookie."""
 
-    def __init__(self, opened: opening.Opened, address: str = "127.0.0.1") -> None:
+    def __init__(self, opened: opening.WebUi, address: str = "127.0.0.1") -> None:
         self._routes = Routes(opened.routes)
         self._address = address
         self.cookie = ""
@@ -83,7 +83,7 @@ class Live:
     """A running server, its page, and a client of its own."""
 
     def __init__(
-        self, opened: opening.Opened, client: Client, port: int, view: ServerView, stop: Callable[[], None]
+        self, opened: opening.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
     ) -> None:
         self.opened = opened
         self.view = view
@@ -100,9 +100,9 @@ class Live:
 async def live_page(directory: Path, **settings: Any) -> AsyncIterator[Live]:
     """A server with its page."""
     config = Config(data_dir=directory, client_port=0, **settings)
-    async with open_service(config, partial(words_of, config)) as service, trio.open_nursery() as nursery:
+    async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
-        opened = opening.of_server(service)
+        opened = opening.for_server(service)
         assert opened.sessions is not None
         await nursery.start(opened.sessions.run)
         port = service.address[1]

@@ -16,8 +16,8 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.net.http.events import ServerSentEvent
 from zkstore.page import values, writing
-from zkstore.page.live import Stream
-from zkstore.page.reading import PageReader
+from zkstore.page.live import ChangeStream
+from zkstore.page.reading import UserView
 from zkstore.past.asker import HistoryAccess
 
 pytestmark = pytest.mark.trio
@@ -43,12 +43,12 @@ async def next_change(pieces: trio.MemoryReceiveChannel[bytes]) -> object:
     raise AssertionError("nothing more was told")
 
 
-def stream_of(live: Live) -> Stream:
+def stream_of(live: Live) -> ChangeStream:
     """A stranger's, which looks only when the test says so."""
-    return Stream(PageReader(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
+    return ChangeStream(UserView(live.opened.page.trees, HistoryAccess(()), sees_sessions=False), str)
 
 
-async def told_at_once(stream: Stream) -> list[object]:
+async def told_at_once(stream: ChangeStream) -> list[object]:
     """The changes that its next look tells of."""
     events: list[ServerSentEvent] = []
 

@@ -238,7 +238,7 @@ async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(
         async def somebody_is_quicker(*_: object) -> None:
             await live.client.set_acl("/b", acls.OPEN_ACL + acls.READ_ACL)
 
-        monkeypatch.setattr(executor, "compared", somebody_is_quicker)
+        monkeypatch.setattr(executor, "verify_unchanged", somebody_is_quicker)
         error = (await browser.order("take-back", **which, mark=plan["mark"]))["error"]
         assert error.startswith("somebody has changed /b meanwhile; some of the writes may be made already")
         assert (await live.client.get("/a"))[0] == b"1"

@@ -13,7 +13,7 @@ import trio
 
 from tests.page.pages import OWNER, Browser, live_page
 from tests.waiting import DEADLINE_S
-from zkstore.admin.four_letter_words import words_of
+from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.configuration.config import Config
 from zkstore.errors import AuthFailedError
@@ -24,7 +24,7 @@ from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.locality import HOW_TO_PROVE, Locality
 from zkstore.page import history, opening, questions, values
 from zkstore.past import files
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.service import open_service
 from zkstore.server.view import ServerView
 
@@ -89,7 +89,7 @@ async def test_what_is_closed_at_the_client_port_is_closed_here_until_a_log_in(t
 
 
 def is_let_in(view: ServerView, identities: list[Identity]) -> bool:
-    return Rights(view, Request("GET", "/", {}, {}, None, "10.0.0.7"), identities).is_admitted
+    return HttpRights(view, Request("GET", "/", {}, {}, None, "10.0.0.7"), identities).is_admitted
 
 
 async def test_the_page_demands_the_log_in_that_clients_need(tmp_path: Path) -> None:
@@ -272,7 +272,7 @@ async def test_questions_that_make_no_sense_are_answered_with_a_sentence(tmp_pat
 async def test_files_are_shown_whole_but_to_nobody_else(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/secret", b"hunter2", acl=ALICE)
-    opened = opening.of_files(tmp_path / "data", None)
+    opened = opening.for_files(tmp_path / "data", None)
     assert (await Browser(opened).ask("znode", path="/secret"))["size"] == 7
     assert (await Browser(opened, "192.0.2.7").ask("znode", path="/secret"))["kind"] == "NoAuth"
     neighbour = Browser(opened)
@@ -288,7 +288,7 @@ async def test_nobody_is_said_to_have_made_what_was_there_before_history(tmp_pat
         await live.client.create("/app")
     backup = tmp_path / "now.zkb"
     assert await trio.to_thread.run_sync(main, ["backup", str(tmp_path / "data"), str(backup)]) == 0
-    opened = opening.of_files(backup, None)
+    opened = opening.for_files(backup, None)
     [version] = (await Browser(opened).ask("versions", path="/app"))["versions"]
     assert (version["what"], version["session"]) == ("found", "")
     await trio.to_thread.run_sync(opened.page.trees.close)
@@ -310,7 +310,7 @@ async def test_a_long_look_into_files_is_not_cut_off_by_newer_ones(
         for number in range(5):
             await live.client.create(f"/{number}")
     monkeypatch.setattr(files, "_SOURCE_S_MAX", 0.0)
-    opened = opening.of_files(tmp_path / "data", None)
+    opened = opening.for_files(tmp_path / "data", None)
     found = await Browser(opened).ask("txns", path="/")
     assert [txn["changes"] for txn in found["txns"]] == [[["create", f"/{number}"]] for number in (4, 3, 2, 1, 0)]
     await trio.to_thread.run_sync(opened.page.trees.close)
@@ -344,7 +344,7 @@ async def test_what_is_forgotten_is_not_shown_by_a_page_that_had_the_files_open(
         then = hex(live.opened.page.trees.end_zxid)
         await live.client.set("/app", b"new")
     monkeypatch.setattr(files, "_SOURCE_S_MAX", 0.0)
-    opened = opening.of_files(tmp_path / "data", None)
+    opened = opening.for_files(tmp_path / "data", None)
     browser = Browser(opened)
     shown = (await browser.ask("znode", path="/app", at=then))["data"]
     assert base64.b64decode(shown) == b"old password"
@@ -399,9 +399,9 @@ async def test_an_export_finds_its_moment_while_nobody_else_reads_files(
 
 async def test_where_nothing_was_written_yet_the_last_hour_has_nothing_to_undo(tmp_path: Path) -> None:
     config = Config(data_dir=tmp_path / "data", client_port=0)
-    async with open_service(config, partial(words_of, config)) as service, trio.open_nursery() as nursery:
+    async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
-        found = await Browser(opening.of_server(service)).ask("plan", what="since", at="@1000")
+        found = await Browser(opening.for_server(service)).ask("plan", what="since", at="@1000")
         assert found.get("count") == 0, found
         nursery.cancel_scope.cancel()
 

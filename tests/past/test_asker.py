@@ -9,7 +9,7 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, SUPER, Acl, Identity
 from zkstore.model.stat import Stat
-from zkstore.past.asker import HistoryAccess, Sight, lives_since
+from zkstore.past.asker import HistoryAccess, Visibility, has_existed_since
 
 HERE = Identity("ip", "10.0.0.1")
 USERS = [Identity("digest", f"{name}:x") for name in ("alice", "bob")]
@@ -45,7 +45,7 @@ def may_read(asker: HistoryAccess, record: bytes) -> bool:
 def test_what_is_shown_may_be_read_then_and_today_and_is_the_same_znode(
     asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes | None
 ) -> None:
-    is_shown = asker.visibility(zxid, then, today) is Sight.VISIBLE
+    is_shown = asker.visibility(zxid, then, today) is Visibility.VISIBLE
     if then is None or today is None:
         assert not is_shown
     else:
@@ -58,7 +58,7 @@ def test_whether_a_hidden_znode_was_ever_there_cannot_be_told(
 ) -> None:
     if today is None or records.stat_of(today).czxid > zxid:
         there, never = (asker.visibility(zxid, each, today) for each in (then, None))
-        assert there is never is not Sight.VISIBLE
+        assert there is never is not Visibility.VISIBLE
         assert not asker.may_list_child(zxid, today)
 
 
@@ -67,12 +67,12 @@ def test_a_caller_that_may_not_read_a_znode_today_is_always_refused_in_the_same_
     asker: HistoryAccess, zxid: int, then: bytes | None, today: bytes
 ) -> None:
     if not may_read(asker, today):
-        assert asker.visibility(zxid, then, today) is Sight.FORBIDDEN
+        assert asker.visibility(zxid, then, today) is Visibility.FORBIDDEN
 
 
 @given(ZXIDS, ZNODES | some.none(), ZNODES | some.none())
 def test_the_user_super_sees_all_that_was_there(zxid: int, then: bytes | None, today: bytes | None) -> None:
-    assert (SUPER_USER.visibility(zxid, then, today) is Sight.VISIBLE) == (then is not None)
+    assert (SUPER_USER.visibility(zxid, then, today) is Visibility.VISIBLE) == (then is not None)
     assert SUPER_USER.may_list_child(zxid, today)
     assert then is None or SUPER_USER.may_copy(zxid, then, today)
     assert SUPER_USER.may_see_event(zxid, b"/a", b"/", lambda _: today, lambda _: ())
@@ -83,7 +83,7 @@ def test_what_may_be_copied_is_shown_and_its_acl_would_be_too(
     asker: HistoryAccess, zxid: int, then: bytes, today: bytes | None
 ) -> None:
     if asker.may_copy(zxid, then, today):
-        assert asker.visibility(zxid, then, today) is Sight.VISIBLE
+        assert asker.visibility(zxid, then, today) is Visibility.VISIBLE
         acl = records.acl_of(then)
         may_administer = asker.skips_acls or acls.allows(acl, acls.ADMIN, asker.identities)
         assert may_administer or acls.redact(acl) == acl
@@ -103,13 +103,13 @@ def test_closing_anything_on_the_way_to_a_znode_ends_what_is_heard_of_it(
     closed_parent = records.make(b"", records.stat_of(parent), closed)
     assert asker.skips_acls or not (hears(parent, closed) or hears(closed_parent, before))
     assert asker.skips_acls or not hears(znode(0, OPEN_ACL), OPEN_ACL, znode(0, closed))
-    assert hears(znode(0, OPEN_ACL), OPEN_ACL) == (lives_since(zxid, today) and may_read(asker, today))
+    assert hears(znode(0, OPEN_ACL), OPEN_ACL) == (has_existed_since(zxid, today) and may_read(asker, today))
 
 
 def test_where_no_acls_are_checked_what_is_gone_stays_gone() -> None:
     anybody = HistoryAccess((HERE,), skips_acls=True)
     closed = znode(1, (Acl(acls.ALL, "digest", "alice:x"),))
-    assert anybody.visibility(1, closed, closed) is Sight.VISIBLE
-    assert anybody.visibility(1, closed, None) is Sight.ABSENT
-    assert anybody.visibility(1, closed, znode(2, OPEN_ACL)) is Sight.ABSENT
+    assert anybody.visibility(1, closed, closed) is Visibility.VISIBLE
+    assert anybody.visibility(1, closed, None) is Visibility.ABSENT
+    assert anybody.visibility(1, closed, znode(2, OPEN_ACL)) is Visibility.ABSENT
     assert not anybody.is_super

@@ -13,10 +13,10 @@ from zkstore.client import Acl, Client, connect
 from zkstore.errors import RequestError, StorageError
 from zkstore.inspection.source import Source
 from zkstore.model import record as records
-from zkstore.past.files import Files
-from zkstore.past.quick import GrownZnodes, QuickTree, Trail, base_of
+from zkstore.past.files import HistoryFiles
+from zkstore.past.quick import ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
 from zkstore.past.tree_at import TreeAt
-from zkstore.past.trees import TreeInMemory, Trees
+from zkstore.past.trees import TreeHistory, TreeInMemory
 from zkstore.wire.segment import Segment
 
 pytestmark = pytest.mark.trio
@@ -67,17 +67,17 @@ async def test_a_quick_tree_is_what_the_whole_tree_has(
 ) -> None:
     luck = random.Random(8)
     await fill(tmp_path / "data")
-    trees, files = Trees(tmp_path / "data", None, None), Files(tmp_path / "data", None)
-    growth, trails = GrownZnodes(children_max), {}
+    trees, files = TreeHistory(tmp_path / "data", None, None), HistoryFiles(tmp_path / "data", None)
+    growth, trails = ChildCreationIndex(children_max), {}
     try:
         found = 0
         zxids = list(range(1, trees.end_zxid, 3))
         luck.shuffle(zxids)
         for zxid in zxids:
-            base_zxid = base_of(trees.source().info, zxid)
+            base_zxid = base_zxid_for(trees.source().info, zxid)
             base = trees.at(f"{base_zxid:#x}")
-            trail = trails.setdefault(base_zxid, Trail(lambda base=base: base, files.segments))
-            whole, quick = trees.at(f"{zxid:#x}"), QuickTree(zxid, trees.current, refuse, growth, trail)
+            trail = trails.setdefault(base_zxid, ZnodeTracer(lambda base=base: base, files.segments))
+            whole, quick = trees.at(f"{zxid:#x}"), PartialTree(zxid, trees.current, refuse, growth, trail)
             for path in luck.sample([b"/", *map(str.encode, PATHS)], 6):
                 if luck.random() < 0.5:
                     assert quick.get(path) == whole.get(path), (zxid, path)
@@ -99,7 +99,7 @@ async def test_the_past_of_a_quota_is_not_what_is_counted_today(tmp_path: Path) 
         counted, stat = await client.get(stats)
         await client.create("/app/one")
         assert (await client.get(stats))[0] != counted
-    trees = Trees(tmp_path / "data", None, None)
+    trees = TreeHistory(tmp_path / "data", None, None)
     try:
         then, path = trees.partial_at(f"{stat.czxid:#x}"), stats.encode()
         assert records.data_of(then.get(path)) == counted
@@ -138,7 +138,7 @@ async def test_children_that_go_while_they_are_counted_are_counted(
 
 async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
-        trees, files = live.opened.page.trees, Files(tmp_path / "data", None)
+        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
         await live.client.create("/app", b"old")
         then = trees.end_zxid
         await live.client.delete("/app")
@@ -150,7 +150,7 @@ async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Pat
                 raise StorageError("not now")
             return files.segments(after_zxid, end_zxid)
 
-        trail = Trail(lambda: trees.at("0x0"), segments)
+        trail = ZnodeTracer(lambda: trees.at("0x0"), segments)
         trail.trace([b"/app"], then)
         with pytest.raises(StorageError, match="not now"):
             trail.trace([b"/app"], trees.end_zxid)
@@ -164,7 +164,7 @@ async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live_page(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
-        trees, files = live.opened.page.trees, Files(tmp_path / "data", None)
+        trees, files = live.opened.page.trees, HistoryFiles(tmp_path / "data", None)
         dropped = trees.at(f"{trees.end_zxid:#x}")
         while trees.first_zxid <= dropped.zxid:
             await live.client.set("/", b"")
@@ -178,8 +178,8 @@ async def test_where_history_was_dropped_meanwhile_the_whole_tree_is_asked(
         for number, base in enumerate((unreadable, lambda: dropped, lambda: kept)):
             if number == 2:  # its end goes while the log is read
                 monkeypatch.setattr(Source, "segments", lambda *_: ())
-            trail = Trail(base, files.segments)
-            quick = QuickTree(whole.zxid, trees.current, lambda: whole, GrownZnodes(0), trail)
+            trail = ZnodeTracer(base, files.segments)
+            quick = PartialTree(whole.zxid, trees.current, lambda: whole, ChildCreationIndex(0), trail)
             assert quick.names(b"/app") == [b"one", b"two"]
             assert quick.get(b"/") == whole.get(b"/")
         files.close()

@@ -20,9 +20,9 @@ from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
-from zkstore.replica.role import Alone
+from zkstore.replica.role import NoPeers
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.replica.waiting import ConnectionState, Lookup
+from zkstore.replica.waiting import ConnectionState, HistoryRead
 from zkstore.wire import jute
 from zkstore.wire.history import HISTORY
 from zkstore.wire.messages import Forwards, LinkMessage
@@ -73,7 +73,7 @@ def frame(xid: int, opcode: int, body: bytes) -> bytes:
     return jute.buffer(jute.int32(xid) + jute.int32(opcode) + body)
 
 
-class Link(Alone):
+class Link(NoPeers):
     """What one server has sent to the other, in order. A zxid stands for a commit."""
 
     def __init__(self) -> None:
@@ -110,7 +110,7 @@ class Play:
         self._oddness = oddness
         self.guests: list[Guest] = []
         self.sealed: deque[Segment] = deque()
-        self.lookups: deque[Lookup] = deque()
+        self.lookups: deque[HistoryRead] = deque()
         self.up, self.down = Link(), Link()
         self.leader = self._replica(1, audits, settings)
         self.leading = self.leader.lead(1, self.down) if has_learner else self.leader.lead()

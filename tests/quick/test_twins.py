@@ -19,7 +19,7 @@ from tests.trials import IN_CI
 from zkstore import limits
 from zkstore.replica import compiled, learning
 from zkstore.replica.clients import requests
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 
 EXCUSES: Excuses = {
@@ -91,13 +91,13 @@ def test_both_ways_pause_at_the_same_request(has_learner: bool, seed: int) -> No
 @pytest.mark.parametrize("has_learner", [False, True], ids=["alone", "with a learner"])
 def test_the_passes_do_much_of_the_work_in_these_plays(monkeypatch: pytest.MonkeyPatch, has_learner: bool) -> None:
     in_python: Counter[bool] = Counter()
-    propose_set = Leading.propose_set
+    propose_set = LeaderRole.propose_set
 
-    def counting(leading: Leading, *arguments: Any) -> Any:
+    def counting(leading: LeaderRole, *arguments: Any) -> Any:
         in_python[leading.replica.settings.compiled] += 1
         return propose_set(leading, *arguments)
 
-    monkeypatch.setattr(Leading, "propose_set", counting)
+    monkeypatch.setattr(LeaderRole, "propose_set", counting)
     for seed in range(5):
         for is_compiled in (True, False):
             list(Play(seed, has_learner=has_learner, oddness=0.05, compiled=is_compiled).steps(50))

@@ -10,7 +10,7 @@ from tests.replica.client import Client, Ops
 from tests.zab import harness
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
@@ -74,9 +74,9 @@ class Host(harness.Node):
         return self.member.replica.tree
 
     @property
-    def leading(self) -> Leading:
+    def leading(self) -> LeaderRole:
         role = self.replica.role
-        assert isinstance(role, Leading), f"server {self.server_id} does not lead"
+        assert isinstance(role, LeaderRole), f"server {self.server_id} does not lead"
         return role
 
     def call(self, name: str, *arguments: object) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.model.tree import Tree
 from zkstore.replica.conversation import ClientConnection
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
@@ -40,7 +40,7 @@ def exchange(replica: Replica, conversation: ClientConnection, request: str) -> 
     """The answer to some bytes, once the disk has finished; both as hex without blanks."""
     replica.receive(conversation, bytes.fromhex(request))
     leading = replica.role
-    assert isinstance(leading, Leading)
+    assert isinstance(leading, LeaderRole)
     while sealed := leading.next_segment():
         replica.commit_to(sealed.last_zxid)
         replica.resume_clients()

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.world import World
-from zkstore.replica.connection_throttle import Blue, TokenBucket
+from zkstore.replica.connection_throttle import BlueSettings, TokenBucket
 
 
 def test_an_empty_bucket_fills_at_its_pace() -> None:
@@ -61,7 +61,7 @@ def test_where_sessions_have_weights_a_new_one_takes_more_than_one_that_comes_ba
 
 
 def test_at_an_empty_bucket_chance_turns_away_more_and_more_and_at_a_full_one_less_and_less() -> None:
-    blue = Blue(lambda: 0.25, freeze_ms=10, increase=0.2, decrease=0.1)
+    blue = BlueSettings(lambda: 0.25, freeze_ms=10, increase=0.2, decrease=0.1)
     bucket = TokenBucket(1, 1000, 1, blue=blue)
     assert bucket.take(0)
     assert not bucket.take(100)  # 0.2 now, and no token
@@ -72,7 +72,7 @@ def test_at_an_empty_bucket_chance_turns_away_more_and_more_and_at_a_full_one_le
 
 
 def test_without_an_empty_bucket_chance_turns_nobody_away() -> None:
-    bucket = TokenBucket(5, 10, 5, blue=Blue(lambda: 0.0, freeze_ms=0))
+    bucket = TokenBucket(5, 10, 5, blue=BlueSettings(lambda: 0.0, freeze_ms=0))
     assert all(bucket.take(now_ms) for now_ms in range(0, 1000, 10))
 
 

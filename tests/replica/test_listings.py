@@ -9,7 +9,7 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.model.tree import Tree
-from zkstore.replica.listings import Listings
+from zkstore.replica.listings import ChildrenCache
 from zkstore.wire import jute
 from zkstore.wire.multi import Op
 
@@ -91,7 +91,7 @@ def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
         fill(client, parent)
     tree = client.world.tree
     size = len(expected(tree, b"/a"))
-    listings = Listings(tree, bytes_max=2 * size)
+    listings = ChildrenCache(tree, bytes_max=2 * size)
     first, second = listings.get(b"/a"), listings.get(b"/b")
     assert listings.get(b"/c") == expected(tree, b"/c")
     assert listings.kept_bytes == 2 * size
@@ -103,7 +103,7 @@ def test_the_oldest_are_given_up_for_new_ones(client: Client) -> None:
 def test_a_listing_larger_than_all_that_may_be_kept_drives_no_other_out(client: Client) -> None:
     fill(client, b"/a")
     fill(client, b"/larger", 2 * LARGE)
-    listings = Listings(client.world.tree, bytes_max=len(expected(client.world.tree, b"/a")))
+    listings = ChildrenCache(client.world.tree, bytes_max=len(expected(client.world.tree, b"/a")))
     kept = listings.get(b"/a")
     assert listings.get(b"/larger") == expected(client.world.tree, b"/larger")
     assert listings.get(b"/a") is kept

@@ -15,7 +15,7 @@ from tests.replica.client import Answer, Client, Ops
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore.client.chroot import Chroot
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Copy, Znode, znode_of
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, znode_of
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
 from zkstore.model.apply import apply
 from zkstore.model.paths import is_at_or_below, parent_of
@@ -36,7 +36,7 @@ class Follower:
 
     def __init__(self, client: Client, top: bytes = TOP) -> None:
         self.client, self.top = client, top
-        self.copy = Copy(top.decode(), Chroot(""))
+        self.copy = MirrorCopy(top.decode(), Chroot(""))
         self.changes: list[Change] = []
         self.moments: list[tuple[int, dict[str, Znode]]] = []
         self.status: Status | None = None
@@ -239,7 +239,7 @@ def test_a_stream_that_ends_leaves_nothing_behind(end: str) -> None:
 
 @pytest.mark.usefixtures("narrow")
 def test_many_unread_first_copies_do_not_each_keep_the_old_tree(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mirrors, "SAVED_SPARE", 0)
+    monkeypatch.setattr(mirrors, "SAVED_RECORDS_SLACK", 0)
     world = World()
     writer, paths = world.client(), [TOP, *(b"/m/%d" % number for number in range(20))]
     for path in paths:

@@ -8,7 +8,7 @@ from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 from zkstore.errors import NotReadOnlyError
 from zkstore.model.tree import Tree
-from zkstore.replica.read_only import PATIENCE_MS, ReadOnly
+from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
 from zkstore.wire.opcodes import Opcode
 
 NOT_READ_ONLY = NotReadOnlyError.code
@@ -76,11 +76,11 @@ def test_a_leader_is_looked_for_before_the_mode_begins() -> None:
     ensemble = Ensemble(1, 2, 3, read_only_mode=True)
     ensemble.isolate(1)
     replica, began_ms = ensemble[1].replica, 0
-    while not isinstance(replica.role, ReadOnly):
+    while not isinstance(replica.role, ReadOnlyRole):
         ensemble.pass_time(100)
         if not began_ms and not replica.role.is_serving:
             began_ms = replica.now_ms
-    assert replica.now_ms - began_ms >= PATIENCE_MS - 100
+    assert replica.now_ms - began_ms >= READ_ONLY_DELAY_MS - 100
     assert any("read-only mode begins" in notice for notice in replica.notices)
 
 

@@ -9,7 +9,7 @@ from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.replica.replica import Replica
-from zkstore.replica.role import Idle
+from zkstore.replica.role import IdleRole
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.wire import segment as segments
 from zkstore.wire.jute import Reader
@@ -118,7 +118,7 @@ def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
     assert not stranger.is_ended
     assert world.replica.notices == ["1 clients' connections closed: the leader is gone"]
     assert world.replica.outstanding_bytes == 0
-    assert isinstance(world.replica.role, Idle)
+    assert isinstance(world.replica.role, IdleRole)
     world.replica.commit_to(world.sealed[0].last_zxid)
     assert b"/a" in world.tree.records
     assert world.replica.outstanding_bytes == 0

@@ -13,7 +13,7 @@ from tests.replica.client import Answer, Client
 from tests.replica.world import World
 from zkstore.errors import AuthFailedError
 from zkstore.model.acl import Acl
-from zkstore.replica.sasl import Exchange, SaslSettings
+from zkstore.replica.sasl import DigestMd5Login, SaslSettings
 from zkstore.wire import jute
 from zkstore.wire.digest_md5 import REALM
 from zkstore.wire.jute import Reader
@@ -38,7 +38,7 @@ def respond(user: str, password: str, challenge: bytes) -> bytes:
 
 @pytest.mark.parametrize("user", sorted(USERS))
 def test_both_sides_prove_that_they_know_the_password(user: str) -> None:
-    exchange, client = Exchange(USERS, "0af1"), other_side(user, USERS[user])
+    exchange, client = DigestMd5Login(USERS, "0af1"), other_side(user, USERS[user])
     response = client.process(exchange.step(b""))
     assert exchange.user is None
     proof = exchange.step(response)
@@ -49,7 +49,7 @@ def test_both_sides_prove_that_they_know_the_password(user: str) -> None:
 
 @pytest.mark.parametrize(("user", "password"), [("bob", "wreck"), ("bob", ""), ("eve", "builder"), ("eve", "nobody")])
 def test_who_does_not_know_the_password_fails(user: str, password: str) -> None:
-    exchange = Exchange(USERS, "0af1")
+    exchange = DigestMd5Login(USERS, "0af1")
     challenge = exchange.step(b"")
     with pytest.raises(AuthFailedError):
         exchange.step(respond(user, password, challenge))
@@ -57,7 +57,7 @@ def test_who_does_not_know_the_password_fails(user: str, password: str) -> None:
 
 
 def test_a_response_is_good_for_one_challenge() -> None:
-    first, second = Exchange(USERS, "0af1"), Exchange(USERS, "0af2")
+    first, second = DigestMd5Login(USERS, "0af1"), DigestMd5Login(USERS, "0af2")
     response = respond("bob", "builder", first.step(b""))
     second.step(b"")
     with pytest.raises(AuthFailedError):
@@ -68,7 +68,7 @@ def test_a_response_is_good_for_one_challenge() -> None:
 
 
 def test_the_response_must_be_for_this_service() -> None:
-    exchange = Exchange(USERS, "0af1")
+    exchange = DigestMd5Login(USERS, "0af1")
     challenge = exchange.step(b"")
     other = SASLClient(REALM, "imap", "DIGEST-MD5", username="bob", password="builder")
     with pytest.raises(AuthFailedError):
@@ -76,15 +76,15 @@ def test_the_response_must_be_for_this_service() -> None:
 
 
 def test_the_first_token_gets_a_challenge_whatever_it_says() -> None:
-    response = respond("bob", "builder", Exchange(USERS, "0af1").step(b""))
-    exchange = Exchange(USERS, "0af1")
+    response = respond("bob", "builder", DigestMd5Login(USERS, "0af1").step(b""))
+    exchange = DigestMd5Login(USERS, "0af1")
     assert exchange.step(response) == b'realm="zk-sasl-md5",nonce="0af1",charset=utf-8,algorithm=md5-sess'
     assert exchange.user is None
 
 
 @given(st.binary(max_size=5000))
 def test_other_bytes_fail_and_nothing_worse(token: bytes) -> None:
-    exchange = Exchange(USERS, "0af1")
+    exchange = DigestMd5Login(USERS, "0af1")
     exchange.step(b"")
     with pytest.raises(AuthFailedError):
         exchange.step(token)
@@ -92,7 +92,7 @@ def test_other_bytes_fail_and_nothing_worse(token: bytes) -> None:
 
 @given(at=st.integers(0, 300), byte=st.integers(0, 255))
 def test_a_response_with_another_byte_in_it_proves_nobody_else(at: int, byte: int) -> None:
-    exchange = Exchange(USERS, "0af1")
+    exchange = DigestMd5Login(USERS, "0af1")
     response = bytearray(respond("bob", "builder", exchange.step(b"")))
     response[at % len(response)] = byte
     try:

@@ -41,5 +41,5 @@ def test_without_a_leader_it_is_lost_and_harms_nobody() -> None:
     world = World()
     world.replica.go_idle("no reason")
     write(world.replica, b"/own")
-    server_writes.fill(world.replica)
+    server_writes.propose_noop(world.replica)
     assert b"/own" not in world.tree.records

@@ -67,6 +67,6 @@ def test_several_mistakes_at_once_are_told_each() -> None:
     for error in (group.exceptions[0], group.exceptions[1].exceptions[0]):
         with suppress(AssertionError, ValueError):
             raise error
-    first, second = crash_dump.as_broken(group, 7).exceptions
+    first, second = crash_dump.as_invariant_errors(group, 7).exceptions
     assert str(first).startswith("this program is broken at zxid 0x7: AssertionError: one line (test_crash_dump.py")
     assert str(second).startswith("this program is broken at zxid 0x7: ValueError (test_crash_dump.py")

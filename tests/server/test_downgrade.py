@@ -30,7 +30,7 @@ Captured = pytest.CaptureFixture[str]
 def as_super(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who gives no other --auth; and nobody waits for a minute."""
     monkeypatch.setenv("ZKSTORE_AUTH", f"digest:{SUPER.decode()}")
-    monkeypatch.setattr(limits, "GO_OVER_MS", 0)
+    monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
 
 
 @pytest.fixture

@@ -198,27 +198,27 @@ MIB = 1 << 20
 def test_what_may_be_under_way_at_the_last_accepted_write_fits_below_the_systems_limit(system_mib: int) -> None:
     tree, system = Tree.new(), system_mib * MIB
     limit = system * 9 // 10
-    mark = limit - memory.Budget().compute(tree, 0, limit, system).reserved_bytes
-    last = memory.Budget().compute(tree, mark, limit, system)
+    mark = limit - memory.MemoryBudget().compute(tree, 0, limit, system).reserved_bytes
+    last = memory.MemoryBudget().compute(tree, mark, limit, system)
     assert not last.is_tight
-    assert memory.Budget().compute(tree, mark + 1, limit, system).is_tight
-    under_way = last.batch_bytes_max + 6 * last.outstanding_bytes_max + connection_memory.least_bytes(limit)
+    assert memory.MemoryBudget().compute(tree, mark + 1, limit, system).is_tight
+    under_way = last.batch_bytes_max + 6 * last.outstanding_bytes_max + connection_memory.guaranteed_bytes(limit)
     assert system * 2 // 3 < mark <= system - under_way
 
 
 def test_the_setting_is_a_limit_like_a_containers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memory, "default_limit_bytes", lambda: None)
     with memory.limited_to(256 * MIB):
-        assert memory.limit_now() == (256 * MIB, 256 * MIB, 256 * MIB, False)
-    assert memory.limit_now().is_unset
+        assert memory.current_limit() == (256 * MIB, 256 * MIB, 256 * MIB, False)
+    assert memory.current_limit().is_unset
 
 
 def test_without_a_group_or_a_setting_the_machines_memory_is_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memory, "default_limit_bytes", lambda: None)
     monkeypatch.setattr(os, "sysconf", {"SC_PAGE_SIZE": 1000, "SC_PHYS_PAGES": 2_000_000}.__getitem__)
-    assert memory.limit_now() == (2 * G, 2 * G, 2 * G * 9 // 10, True)
+    assert memory.current_limit() == (2 * G, 2 * G, 2 * G * 9 // 10, True)
     with memory.limited_to(64 * G):
-        assert memory.limit_now().total_bytes == 2 * G
+        assert memory.current_limit().total_bytes == 2 * G
 
 
 @pytest.mark.parametrize(
@@ -238,9 +238,9 @@ def test_what_a_group_holds_for_others_is_not_the_servers(
 
 def test_there_is_room_to_close_the_sessions_of_all_ephemerals() -> None:
     tree = Tree.new()
-    assert not memory.Budget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
+    assert not memory.MemoryBudget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
     tree.ephemerals[1] = dict.fromkeys(b"/%d" % number for number in range(200_000))
-    assert memory.Budget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
+    assert memory.MemoryBudget().compute(tree, 150 * MIB, 256 * MIB, 256 * MIB).is_tight
 
 
 def test_small_writes_have_a_reserve_until_the_limit_itself_is_passed() -> None:
@@ -248,11 +248,11 @@ def test_small_writes_have_a_reserve_until_the_limit_itself_is_passed() -> None:
 
 
 def test_a_configured_limit_above_the_systems_does_not_count() -> None:
-    assert memory.Budget().compute(Tree.new(), 280 * MIB, 1024 * MIB, 300 * MIB).is_tight
+    assert memory.MemoryBudget().compute(Tree.new(), 280 * MIB, 1024 * MIB, 300 * MIB).is_tight
 
 
 def test_writes_come_back_after_deletes_though_python_keeps_their_memory() -> None:
-    tree, budget = Tree.new(), memory.Budget()
+    tree, budget = Tree.new(), memory.MemoryBudget()
     znodes: dict[bytes, bytes | None] = {b"/n%d" % number: record(bytes(1000)) for number in range(2000)}
     changed(tree, znodes, 1)
     assert budget.compute(tree, 64 * MIB + 1, 64 * MIB, 128 * MIB).is_tight

@@ -14,7 +14,7 @@ from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.server import ports as ports_
-from zkstore.server.ports import Ports, as_agreed, move_ports, open_ports
+from zkstore.server.ports import Ports, move_ports, open_ports, with_committed_addresses
 from zkstore.zab.membership import Member, parse_member
 
 
@@ -113,19 +113,24 @@ def where(config: Config) -> tuple[object, ...]:
 def test_an_agreed_address_counts_where_it_is_not_what_the_server_was_told(
     told: str, agreed: str, expected: tuple[object, ...]
 ) -> None:
-    assert where(as_agreed(here(client_port=7), line(told), line(agreed))) == expected
+    assert where(with_committed_addresses(here(client_port=7), line(told), line(agreed))) == expected
 
 
 def test_a_server_that_is_no_member_listens_where_it_was_told() -> None:
-    assert as_agreed(here(), line(";2181"), None) == here()
+    assert with_committed_addresses(here(), line(";2181"), None) == here()
 
 
 def test_a_port_with_tls_is_agreed_on_only_where_tls_is_spoken(caplog: pytest.LogCaptureFixture) -> None:
     agreed = line(";2181;h1:2281")
     speaks = here(client_port=7, secure_client_port=8)
-    assert where(as_agreed(speaks, line(";2181"), agreed)) == ("127.0.0.1", 7, "h1", 2281)
+    assert where(with_committed_addresses(speaks, line(";2181"), agreed)) == ("127.0.0.1", 7, "h1", 2281)
     assert caplog.messages == []
-    assert where(as_agreed(here(client_port=7), line(";2181"), agreed)) == ("127.0.0.1", 7, "127.0.0.1", None)
+    assert where(with_committed_addresses(here(client_port=7), line(";2181"), agreed)) == (
+        "127.0.0.1",
+        7,
+        "127.0.0.1",
+        None,
+    )
     assert "names h1:2281 for clients with TLS, but TLS is off here" in caplog.text
 
 

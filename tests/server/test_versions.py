@@ -44,15 +44,15 @@ def wait_for_version(ensemble: Ensemble, version: int, *, on_disk: int) -> None:
 def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(limits, "GO_OVER_MS", 0)
-    monkeypatch.setattr(versions, "SPOKEN", Versions(5, 5))
+    monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
+    monkeypatch.setattr(versions, "SUPPORTED", Versions(5, 5))
     with Ensemble(3, tmp_path, four_letter_words="*") as ensemble:
         said = status(ensemble, capsys)
         assert (said["ensemble_version"], said["can_go_back"]) == (5, True)
         server = ensemble.servers[3]
         form = server.data_dir / "format"
         before = form.read_text()
-        monkeypatch.setattr(versions, "SPOKEN", Versions(5, 6))
+        monkeypatch.setattr(versions, "SUPPORTED", Versions(5, 6))
         for each in ensemble.servers.values():
             assert form.read_text() == before
             each.restart()
@@ -62,25 +62,25 @@ def test_an_ensemble_that_has_gone_over_refuses_who_is_too_old(
 
         server.stop()
         kept = {path: path.read_bytes() for path in server.data_dir.rglob("*") if path.is_file()}
-        monkeypatch.setattr(versions, "SPOKEN", Versions(5, 5))
+        monkeypatch.setattr(versions, "SUPPORTED", Versions(5, 5))
         too_old = f"has moved to version 6, and zkstore {VERSION} knows version 5"
         with pytest.raises(ServerFailedError, match=too_old):
             server.start()
         assert {path: path.read_bytes() for path in server.data_dir.rglob("*") if path.is_file()} == kept
         assert json.loads(form.read_text().partition("\n")[0])["format_version"] == 2, "which the first release refuses"
-        monkeypatch.setattr(versions, "SPOKEN", Versions(5, 6))
+        monkeypatch.setattr(versions, "SUPPORTED", Versions(5, 6))
         server.start()
 
 
 def test_an_ensemble_returns_to_what_the_release_before_reads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "GO_OVER_MS", 0)
+    monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
     with Ensemble(3, tmp_path) as ensemble:
         wait_for_version(ensemble, 6, on_disk=6)
     with Ensemble(3, tmp_path, upgrade_hold=True) as ensemble:
         wait_for_version(ensemble, 5, on_disk=5)
         for server in ensemble.servers.values():
             server.stop()
-    monkeypatch.setattr(versions, "SPOKEN", Versions(5, 5))
+    monkeypatch.setattr(versions, "SUPPORTED", Versions(5, 5))
     with Ensemble(3, tmp_path) as ensemble:
         wait_for_version(ensemble, 5, on_disk=5)
         for server in ensemble.servers.values():
@@ -104,7 +104,7 @@ def test_a_log_that_a_newer_release_has_written_is_refused_and_not_set_aside(
 def test_an_ensemble_that_is_held_stays_where_servers_can_go_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(limits, "GO_OVER_MS", 0)
+    monkeypatch.setattr(limits, "VERSION_SWITCH_DELAY_MS", 0)
     with Ensemble(2, tmp_path, four_letter_words="*", upgrade_hold=True) as ensemble:
         time.sleep(0.5)
         said = status(ensemble, capsys)

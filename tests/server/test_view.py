@@ -21,7 +21,7 @@ from zkstore.net.client_port import ClientPort
 from zkstore.net.connection import PortSettings
 from zkstore.net.listeners import listen
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import alone
+from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.figures import QuotaStats
 from zkstore.server.member.checkpoints import Checkpoints
@@ -29,7 +29,7 @@ from zkstore.server.member.companions import NoPeers
 from zkstore.server.member.host import Host
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import GAUGE, Scrape
-from zkstore.server.metrics.reading import for_page, measured
+from zkstore.server.metrics.reading import for_web_ui, measured
 from zkstore.server.view import ServerView, quotas_in_use
 from zkstore.storage.store import Store
 from zkstore.summary import Summary
@@ -44,7 +44,7 @@ class World:
         self.replica = Replica(
             tree, ReplicaSettings(), now_ms=5_000, time_ms=1_000_000, last_crc=0, make_password=lambda: bytes(16)
         )
-        member = alone(self.replica)
+        member = standalone_member(self.replica)
         member.start()
         checkpoints = Checkpoints(tree, self.store, checkpoint_txns=1000)
         self.host = Host(member, self.store, checkpoints, NoPeers())
@@ -110,7 +110,7 @@ def test_the_overview_counts_frames_connections_and_znodes(world: World, client:
 
 
 def test_metrics_follow_tree_watches_and_disk(world: World, client: RawClient) -> None:
-    metrics = for_page(world.view)
+    metrics = for_web_ui(world.view)
     assert metrics["ephemerals_count"] == 1
     assert metrics["watch_count"] == 1
     assert metrics["global_sessions"] == 1
@@ -160,7 +160,7 @@ def test_the_servers_counters_start_anew(world: World, client: RawClient) -> Non
     world.view.reset_server_statistics()
     overview = world.view.overview()
     assert (overview.received, overview.sent) == (0, 0)
-    assert for_page(world.view)["cnt_fsynctime"] == 0
+    assert for_web_ui(world.view)["cnt_fsynctime"] == 0
     client.send(get_data(3, b"/e"))
     world.turn()
     assert (world.view.overview().received, world.view.overview().sent) == (1, 1)
@@ -236,7 +236,7 @@ def test_who_has_no_leader_still_knows_how_many_voters_there_are(world: World) -
     view = ServerView(told, member, world.store, world.port, world.host.disk, checkpoints, RoleMetrics(0))
     assert view.ensemble() is None
     assert {metric.name: values for metric, values in measured(Scrape(view))}["quorum_size"] == {"": 3}
-    assert for_page(world.view)["quorum_size"] == 1
+    assert for_web_ui(world.view)["quorum_size"] == 1
 
 
 def test_a_leader_knows_its_learners_and_they_know_their_leader() -> None:

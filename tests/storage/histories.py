@@ -28,7 +28,7 @@ from zkstore.model.txns import (
 )
 from zkstore.storage import envelope, recovery, row_pages, snapshots
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
@@ -176,10 +176,10 @@ def log_zxids(log: Log, after_zxid: int = 0) -> list[int]:
     return [segment.first_zxid for segment in log.read(after_zxid)]
 
 
-def send(leader: History, incoming: Checkpoint) -> Mark:
+def send(leader: History, incoming: Checkpoint) -> ImageMark:
     """A leader's tree, to a server that is to install it."""
     incoming.put(list(leader.tree.records.items()))
-    mark = Mark(leader.tree.zxid, leader.tree.digest, leader.segments[-1].crc, restarts_log=True)
+    mark = ImageMark(leader.tree.zxid, leader.tree.digest, leader.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, leader.tree.sessions)
     return mark
 

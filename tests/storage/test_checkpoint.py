@@ -16,7 +16,7 @@ from zkstore.model.record import make
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import FORMAT_VERSION, Mark
+from zkstore.storage.image import FORMAT_VERSION, ImageMark
 
 STAT = Stat(1, 1, 5, 5, 0, 0, 0, 0, 0, 0, 1)
 
@@ -42,7 +42,7 @@ def write(checkpoint: Checkpoint, tree: Tree, znodes: list[tuple[bytes, bytes | 
     checkpoint.begin()
     for at in range(0, len(znodes), 50):
         checkpoint.put(znodes[at : at + 50])
-    checkpoint.finish(Mark(tree.zxid, tree.digest, crc=7), tree.sessions)
+    checkpoint.finish(ImageMark(tree.zxid, tree.digest, crc=7), tree.sessions)
 
 
 def loaded(checkpoint: Checkpoint) -> Tree:
@@ -68,7 +68,7 @@ def test_a_checkpoint_gives_back_the_tree(tmp_path: Path) -> None:
     found = Checkpoint(tmp_path).load()
     assert found is not None
     assert (found[0].records, found[0].sessions, found[0].zxid) == (tree.records, tree.sessions, 9)
-    assert found[1] == Mark(9, tree.digest, 7, restarts_log=False)
+    assert found[1] == ImageMark(9, tree.digest, 7, restarts_log=False)
 
 
 def test_only_what_changed_is_written(tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_an_abandoned_checkpoint_leaves_the_one_before(tmp_path: Path) -> None:
     checkpoint.abandon()
     checkpoint.abandon()
     assert loaded(checkpoint).records == before
-    assert checkpoint.mark() == Mark(1, loaded(checkpoint).digest, 7)
+    assert checkpoint.mark() == ImageMark(1, loaded(checkpoint).digest, 7)
 
 
 def test_a_checkpoint_that_was_never_finished_is_none(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ def test_a_page_that_would_end_the_process_is_found_before_lmdb_sees_it(tmp_path
     zero_page(tmp_path / "tree" / "data.mdb", b"/n150")
 
     with pytest.raises(DamageError, match="LMDB crashed while reading the file"):  # which ends the process that tries
-        probe.refuse_fatal(tmp_path / "tree")
+        probe.check_in_subprocess(tmp_path / "tree")
 
     store = Store.open(tmp_path)
     found = store.recover()

@@ -92,8 +92,8 @@ def test_an_apache_directory_of_another_user_is_taken_for_one_with_data(
     (tmp_path / "version-2").mkdir()
     with monkeypatch.context() as patch:
         patch.setattr(Path, "iterdir", refuse)
-        assert directory_.has_apaches_data(tmp_path)
-    assert not directory_.has_apaches_data(tmp_path)
+        assert directory_.has_apache_data(tmp_path)
+    assert not directory_.has_apache_data(tmp_path)
 
 
 @pytest.mark.parametrize("name", ["snapshot.0", "snapshot.1f.gz", "snapshot.a00000001.snappy", "log.1"])
@@ -372,7 +372,7 @@ def test_a_replaced_file_has_all_of_its_new_content(tmp_path: Path) -> None:
 
 
 def test_a_file_that_this_user_may_not_use_is_no_fault_of_the_disk(tmp_path: Path) -> None:
-    error = durable_files.translated(PermissionError(errno.EACCES, "Permission denied"), tmp_path / "log.1")
+    error = durable_files.to_storage_error(PermissionError(errno.EACCES, "Permission denied"), tmp_path / "log.1")
     assert str(error).endswith(
         "log.1: cannot be used: Permission denied. Run this as its owner, or give this user access to it"
     )

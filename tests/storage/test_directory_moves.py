@@ -127,7 +127,7 @@ def test_damaged_data_is_set_aside_whole_wherever_that_crashes(tmp_path: Path) -
     for step in count():
         place = locate(Path(shutil.copytree(tmp_path / "model", tmp_path / str(step))))
         has_crashed = crashes(place.root, step, lambda: quarantine.begin(place, DamageError("damage")))  # noqa: B023
-        aside = quarantine.unfinished(place)
+        aside = quarantine.resume(place)
         assert before.items() <= contents(aside.path if aside else place.root).items()
         if not has_crashed:
             break

@@ -15,7 +15,7 @@ import pytest
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.env import Environment
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.lmdb_file import structure
 
 DATABASE = b"rows"
@@ -70,7 +70,7 @@ def test_pages_in_use_that_are_missing_are_named(tmp_path: Path) -> None:
     checkpoint = Checkpoint(tmp_path)
     checkpoint.begin()
     checkpoint.put([(b"/n%04d" % number, bytes(900)) for number in range(500)])
-    checkpoint.finish(Mark(1, 0, 0), {})
+    checkpoint.finish(ImageMark(1, 0, 0), {})
     file = tmp_path / "data.mdb"
     needed = file.stat().st_size
     os.truncate(file, needed // 2)

@@ -21,10 +21,10 @@ from zkstore.errors import StorageError
 from zkstore.inspection.checking import check, verify
 from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
-from zkstore.model.forget_orders import ForgetOrder
-from zkstore.model.forgetting import Wanted, stand_in
+from zkstore.model.forget_orders import ForgetRequest
+from zkstore.model.forgetting import ForgetTarget, placeholder
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
@@ -37,8 +37,8 @@ PATH = b"/app/db"
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # where nobody waits for syncs
 
 
-def order(path: bytes = PATH, *, with_subtree: bool = False) -> ForgetOrder:
-    return ForgetOrder(Wanted(path, with_subtree), "a test", 1_700_000_000_000)
+def order(path: bytes = PATH, *, with_subtree: bool = False) -> ForgetRequest:
+    return ForgetRequest(ForgetTarget(path, with_subtree), "a test", 1_700_000_000_000)
 
 
 def make(root: Path, *steps: Txn | str) -> History:
@@ -55,7 +55,7 @@ def make(root: Path, *steps: Txn | str) -> History:
                 store.take_snapshot()
         else:
             store.append([history.add(step)])
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
     return history
 
 
@@ -125,7 +125,7 @@ def test_no_file_holds_what_was_forgotten_and_the_rest_of_history_stays(tmp_path
         data = records_.data_of(records[PATH]) if PATH in records else None
         expected = dict(records)
         if data not in (None, b"clean"):
-            expected[PATH] = records_.with_data_of_same_length(records[PATH], stand_in(data))
+            expected[PATH] = records_.with_data_of_same_length(records[PATH], placeholder(data))
         assert after[zxid] == expected
     assert after[max(after)][b"/end"] == history.tree.records[b"/end"]
 
@@ -246,7 +246,7 @@ def test_a_snapshot_that_is_being_sent_is_left_until_the_next_attempt(tmp_path: 
     done = forget(store, told)
     assert done is not None
     assert done.versions == 3
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
     assert holding(root, SECRET) == holding(root, LONG_SECRET) == []
     assert findings(root) == []
 
@@ -261,7 +261,7 @@ def test_it_ends_soon_when_it_may_not_go_on_and_too_early_it_does_nothing(tmp_pa
     assert forget(store, order()._replace(zxid=history.tree.zxid)) is None
     with pytest.raises(StorageError, match="the next start continues"):
         forget(store, order(), may_go_on=lambda: False)
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
     assert findings(root) == []
 
 
@@ -276,8 +276,8 @@ def test_whatever_happened_only_past_data_of_the_wanted_znodes_changes(data: st.
         make(root, *data.draw(stories(), label="story"))
         before = trees(root)
         today = before[max(before)]
-        wanted = Wanted(data.draw(st.sampled_from([b"/a", b"/a/b", b"/c", b"/"])), data.draw(st.booleans()))
-        done = forget_offline(root, None, ForgetOrder(wanted, "a test", 1))
+        wanted = ForgetTarget(data.draw(st.sampled_from([b"/a", b"/a/b", b"/c", b"/"])), data.draw(st.booleans()))
+        done = forget_offline(root, None, ForgetRequest(wanted, "a test", 1))
         assert findings(root) == []
         after = trees(root)
         for zxid in before.keys() & after.keys():
@@ -286,7 +286,7 @@ def test_whatever_happened_only_past_data_of_the_wanted_znodes_changes(data: st.
                 for path, record in before[zxid].items()
             }
         assert done.is_hidden
-        assert forget_offline(root, None, ForgetOrder(wanted, "a test", 1)).versions == 0
+        assert forget_offline(root, None, ForgetRequest(wanted, "a test", 1)).versions == 0
         assert findings(root) == []
 
 
@@ -294,7 +294,7 @@ def forgotten(record: bytes, today: bytes | None) -> bytes:
     """The record that stands for one of the past."""
     data = records_.data_of(record)
     is_past = today is None or records_.stat_of(today).mzxid != records_.stat_of(record).mzxid
-    return records_.with_data_of_same_length(record, stand_in(data)) if data and is_past else record
+    return records_.with_data_of_same_length(record, placeholder(data)) if data and is_past else record
 
 
 @st.composite
@@ -354,7 +354,7 @@ def starts_and_can_be_told_again(image: Path) -> None:
     store = Store.open(image)
     tree = store.recover().tree
     assert records_.data_of(tree.records[PATH]) == b"clean"
-    store.close(CleanNote(tree.zxid, tree.digest, 1))
+    store.close(ShutdownMarker(tree.zxid, tree.digest, 1))
     forget_offline(image, None, order())
     assert holding(image, SECRET) == holding(image, LONG_SECRET) == []
     assert findings(image) == []

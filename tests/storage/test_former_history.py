@@ -11,7 +11,7 @@ from zkstore.errors import DirectoryInUseError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.storage import former_history
 from zkstore.storage.directory import locate
-from zkstore.storage.durable_files import bytes_below
+from zkstore.storage.durable_files import disk_usage_bytes
 from zkstore.storage.store import Store
 
 
@@ -50,7 +50,7 @@ def test_the_oldest_copies_go_where_all_take_more_than_history_may(
     days = iter("12345")
     monkeypatch.setattr(former_history.time, "strftime", lambda _: next(days))
     store = begin(tmp_path)
-    one_bytes = bytes_below(former_history.copy(store.directory, HISTORY_BYTES_MAX))
+    one_bytes = disk_usage_bytes(former_history.copy(store.directory, HISTORY_BYTES_MAX))
     for _ in range(3):
         former_history.copy(store.directory, round(2.5 * one_bytes))
     assert sorted(path.name for path in tmp_path.glob("past-*")) == ["past-3", "past-4"]

@@ -14,25 +14,25 @@ from zkstore.model.txns import CREATE_OVERFLOWING, DELETE, DeleteTxn
 from zkstore.storage import image, snapshots
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.env import Environment
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import tables
 
 
-def written(path: Path, history: History, counts: Counts | None) -> Mark:
+def written(path: Path, history: History, counts: TreeCounts | None) -> ImageMark:
     """A checkpoint of the history's tree, or of what changed since the last one."""
     capture = history.tree.begin_capture()
     checkpoint = Checkpoint(path)
     checkpoint.begin()
     while znodes := capture.take(100):
         checkpoint.put(znodes)
-    mark = Mark(capture.zxid, capture.digest, 7)
+    mark = ImageMark(capture.zxid, capture.digest, 7)
     checkpoint.finish(mark, capture.sessions, counts)
     history.tree.end_capture()
     return mark
 
 
-def counts_in(path: Path, mark: Mark) -> Counts | None:
+def counts_in(path: Path, mark: ImageMark) -> TreeCounts | None:
     with PageFile(path / "data.mdb") as file:
         return image.decode_counts(tables(file, file.newest())[b"meta"].get(b"counts"), mark)
 
@@ -50,8 +50,8 @@ def test_a_capture_knows_how_much_the_tree_is(tmp_path: Path) -> None:
 def test_counts_are_written_with_the_mark(tmp_path: Path) -> None:
     history = History()
     history.add(create(b"/a"))
-    mark = written(tmp_path, history, Counts(5, 100, 0))
-    assert counts_in(tmp_path, mark) == Counts(5, 100, 0)
+    mark = written(tmp_path, history, TreeCounts(5, 100, 0))
+    assert counts_in(tmp_path, mark) == TreeCounts(5, 100, 0)
     env = snapshots.open_image(tmp_path)
     assert image.read_mark(env) == mark
     env.close()
@@ -60,14 +60,14 @@ def test_counts_are_written_with_the_mark(tmp_path: Path) -> None:
 def test_counts_of_an_earlier_mark_count_for_nothing(tmp_path: Path) -> None:
     history = History()
     history.add(create(b"/a"))
-    written(tmp_path, history, Counts(5, 100, 0))
+    written(tmp_path, history, TreeCounts(5, 100, 0))
     history.add(create(b"/b"))
     mark = written(tmp_path, history, None)  # as a zkstore does that knows no counts
     assert counts_in(tmp_path, mark) is None
 
 
 def test_counts_that_cannot_be_read_are_none() -> None:
-    mark = Mark(3, 0, 0)
+    mark = ImageMark(3, 0, 0)
     for content in (
         None,
         b"",
@@ -78,7 +78,7 @@ def test_counts_that_cannot_be_read_are_none() -> None:
     ):
         assert image.decode_counts(content, mark) is None
     content = msgpack.packb({"zxid": 3, "znodes": 1, "data_bytes": 2, "ephemerals": 3})
-    assert image.decode_counts(content, mark) == Counts(1, 2, 3)
+    assert image.decode_counts(content, mark) == TreeCounts(1, 2, 3)
 
 
 def test_a_mark_that_is_missing_beside_what_is_written_with_it_is_damage(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from zkstore.storage import large_files
 CONTENT = os.urandom(1 << 16) * 40 + b"and the rest"
 
 
-class Haste(large_files.Haste):
+class Haste(large_files.Urgency):
     """Counts the pauses, and makes none."""
 
     def __init__(self) -> None:

@@ -18,7 +18,7 @@ from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.inspection.checking import verify
 from zkstore.storage import lmdb_version
 from zkstore.storage.env import Environment
-from zkstore.storage.image import Counts
+from zkstore.storage.image import TreeCounts
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.store import Store
@@ -66,7 +66,7 @@ def write_store(root: Path) -> History:
     store.append([first])
     store.begin_checkpoint()
     store.put_checkpoint(list(history.tree.records.items()))
-    store.finish_checkpoint(history.tree.zxid, history.tree.digest, {}, Counts(1, 1, 0))
+    store.finish_checkpoint(history.tree.zxid, history.tree.digest, {}, TreeCounts(1, 1, 0))
     store.take_snapshot()
     store.append([history.add(create(b"/b"))])
     store.close()
@@ -104,7 +104,7 @@ def test_a_py_lmdb_that_has_one_engine_is_asked_which(
     monkeypatch.setattr(lmdb, "version", lambda: (major, 9, 31))
     if major:
         with pytest.raises(StorageError, match="alone"):
-            lmdb_version.refuse_missing()
+            lmdb_version.check_library()
     else:
         assert lmdb_version._choice() == {}
 

@@ -42,7 +42,7 @@ def test_a_child_that_was_ended_from_outside_has_found_nothing(
     environment: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, number: int
 ) -> None:
     left = let_end(monkeypatch, *[ends(number)] * 4)
-    probe.refuse_fatal(environment)
+    probe.check_in_subprocess(environment)
     assert left == []
     assert f"({signal.Signals(number).name}); the server starts without" in caplog.text
 
@@ -59,13 +59,13 @@ def test_nor_has_one_that_got_no_memory(
     environment: Path, monkeypatch: pytest.MonkeyPatch, end: subprocess.CompletedProcess[str] | OSError
 ) -> None:
     let_end(monkeypatch, *[end] * 4)
-    probe.refuse_fatal(environment)
+    probe.check_in_subprocess(environment)
 
 
 def test_one_fault_is_no_proof_and_the_same_again_is(environment: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = let_end(monkeypatch, ends(signal.SIGBUS), ends(0))
-    probe.refuse_fatal(environment)
+    probe.check_in_subprocess(environment)
     assert left == []
     let_end(monkeypatch, ends(signal.SIGKILL), ends(signal.SIGBUS), ends(signal.SIGBUS))
     with pytest.raises(DamageError, match=r"while reading the file \(SIGBUS\)"):
-        probe.refuse_fatal(environment)
+        probe.check_in_subprocess(environment)

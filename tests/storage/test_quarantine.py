@@ -109,19 +109,19 @@ def test_a_crash_in_between_is_finished_by_the_next_start(
         else:
             quarantine.begin(directory, raised.value)
             open_and_recover(directory).close()  # and the crash comes before it says that something is lost
-    set_aside = quarantine.unfinished(directory)
+    set_aside = quarantine.resume(directory)
     assert set_aside is not None
     store = open_and_recover(directory)
     assert store.log.enrolment == FRESH
     quarantine.finish(set_aside, store.log)
     assert (store.log.epochs, store.log.enrolment) == (Epochs(7, 0), LOST)
     store.close()
-    assert quarantine.unfinished(directory) is None
+    assert quarantine.resume(directory) is None
     assert (set_aside.path / "log" / "data.mdb").exists()
 
 
 def test_nothing_is_unfinished_where_nothing_is(tmp_path: Path) -> None:
-    assert quarantine.unfinished(locate(tmp_path / "nowhere")) is None
+    assert quarantine.resume(locate(tmp_path / "nowhere")) is None
 
 
 def test_a_new_log_is_fresh_until_it_is_enrolled(tmp_path: Path) -> None:

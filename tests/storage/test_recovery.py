@@ -25,7 +25,7 @@ from tests.trials import trials
 from zkstore.errors import DamageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -46,7 +46,7 @@ def stop_in_order(root: Path, history: History) -> None:
     store = Store.open(root)
     store.recover()
     store.append(history.fill(3))
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, time_ms=1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, time_ms=1))
 
 
 @pytest.fixture
@@ -316,7 +316,7 @@ def test_another_tree_than_the_one_stopped_with_is_found(tmp_path: Path, history
     store = Store.open(tmp_path)
     store.recover()
     store.append(history.fill(3))
-    store.close(CleanNote(history.tree.zxid, history.tree.digest ^ 1, time_ms=1))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest ^ 1, time_ms=1))
     assert "not the one" in str(refusal(tmp_path))
 
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.storage.histories import History as LogHistory
 from tests.storage.histories import same, send, tree_at
 from zkstore.inspection.source import open_source
-from zkstore.storage.retention import DropLog, DropSnapshot, Holdings, next_drop
+from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory, next_drop
 from zkstore.storage.snapshots import size_bytes
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
 from zkstore.wire import segment as segments_
@@ -19,7 +19,7 @@ EPOCH = 1 << 32
 
 
 def drop(snapshots: list[tuple[int, int]], start: int, log_bytes: int, budget: int, kept: int = 9) -> object:
-    history = Holdings(snapshots, log_start_zxid=start, log_bytes=log_bytes, checkpoint_zxid=100)
+    history = RetainedHistory(snapshots, log_start_zxid=start, log_bytes=log_bytes, checkpoint_zxid=100)
     return next_drop(history, history_bytes_max=budget, snapshots_kept=kept)
 
 
@@ -70,7 +70,9 @@ def test_few_snapshots_show_most_of_what_the_log_has() -> None:
     for _ in range(400):
         end += 12
         snapshots.append((end, 10))
-        while step := next_drop(Holdings(snapshots, start, end - start, end), history_bytes_max=1000, snapshots_kept=3):
+        while step := next_drop(
+            RetainedHistory(snapshots, start, end - start, end), history_bytes_max=1000, snapshots_kept=3
+        ):
             if isinstance(step, DropSnapshot):
                 snapshots = [snapshot for snapshot in snapshots if snapshot[0] != step.zxid]
             else:

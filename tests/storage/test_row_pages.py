@@ -14,11 +14,11 @@ from zkstore.errors import DamageError
 from zkstore.inspection.logs import StoredLog
 from zkstore.storage import row_pages
 from zkstore.storage.log import Log
-from zkstore.storage.row_pages import PIECE_BYTES
+from zkstore.storage.row_pages import CHUNK_BYTES
 from zkstore.storage.segment_chain import SegmentEnd
 
 EPOCH = 1 << 32
-SIZES = (10, 2 * PIECE_BYTES, 0, PIECE_BYTES, 5 * PIECE_BYTES, 3, PIECE_BYTES - 200, 40)
+SIZES = (10, 2 * CHUNK_BYTES, 0, CHUNK_BYTES, 5 * CHUNK_BYTES, 3, CHUNK_BYTES - 200, 40)
 
 
 @pytest.fixture
@@ -30,12 +30,12 @@ def history() -> History:
     return history
 
 
-@given(st.dictionaries(st.integers(0, 2**64 - 1), st.integers(0, 3 * PIECE_BYTES), max_size=5))
+@given(st.dictionaries(st.integers(0, 2**64 - 1), st.integers(0, 3 * CHUNK_BYTES), max_size=5))
 def test_rows_that_were_cut_are_put_together_again(lengths: dict[int, int]) -> None:
     rows = {zxid: (b"%d," % zxid * length)[:length] for zxid, length in lengths.items()}
-    cut = [piece for zxid in sorted(rows) for piece in row_pages.cut(zxid, rows[zxid])]
+    cut = [piece for zxid in sorted(rows) for piece in row_pages.split(zxid, rows[zxid])]
     assert cut == sorted(cut)
-    assert all(len(piece) <= PIECE_BYTES for _, piece in cut)
+    assert all(len(piece) <= CHUNK_BYTES for _, piece in cut)
     assert [(row_pages.zxid_of(key), row) for key, row in row_pages.joined(cut)] == sorted(rows.items())
     for key, _ in cut:
         assert key < row_pages.after(key[: row_pages.KEY_BYTES])

@@ -14,7 +14,7 @@ from zkstore.storage import image
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.env import Environment
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
 from zkstore.storage.store import Store
@@ -175,7 +175,7 @@ def test_a_tree_travels_row_by_row_into_another_store(tmp_path: Path, history: H
     for at in range(0, len(rows), 100):
         incoming.put_incoming(rows[at : at + 100])
     zxid, digest, crc, _ = outgoing.mark
-    incoming.finish(Mark(zxid, digest, crc, restarts_log=True), outgoing.sessions)
+    incoming.finish(ImageMark(zxid, digest, crc, restarts_log=True), outgoing.sessions)
     outgoing.close()
     assert same(learner.install(incoming).tree, history.tree)
     assert learner.log.end == SegmentEnd(zxid, crc)
@@ -203,7 +203,7 @@ def test_a_tree_that_arrives_for_good_may_outgrow_the_map(tmp_path: Path, histor
     rows = list(history.tree.records.items())
     for at in range(0, len(rows), 10):
         incoming.put_incoming(rows[at : at + 10])
-    mark = Mark(history.tree.zxid, history.tree.digest, history.segments[-1].crc, restarts_log=True)
+    mark = ImageMark(history.tree.zxid, history.tree.digest, history.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, history.tree.sessions)
     assert same(store.install(incoming).tree, history.tree)
     store.close()
@@ -218,7 +218,7 @@ def test_a_tree_arrives_whatever_the_last_page_of_the_map_is_taken_by(tmp_path: 
         incoming.begin()
         for at in range(0, len(rows), 25):
             incoming.put_incoming(rows[at : at + 25])
-        incoming.finish(Mark(history.tree.zxid, history.tree.digest, 0, restarts_log=True), history.tree.sessions)
+        incoming.finish(ImageMark(history.tree.zxid, history.tree.digest, 0, restarts_log=True), history.tree.sessions)
         found = incoming.load()
         assert found is not None
         assert same(found[0], history.tree)
@@ -233,7 +233,7 @@ def test_a_tree_that_somebody_has_in_memory_is_not_read_back(tmp_path: Path, his
         store.expect_incoming(expected)
         incoming = store.begin_incoming()
         incoming.put_incoming(rows)
-        incoming.finish(Mark(history.tree.zxid, digest, 77, restarts_log=True), history.tree.sessions)
+        incoming.finish(ImageMark(history.tree.zxid, digest, 77, restarts_log=True), history.tree.sessions)
         found = store.load_incoming(incoming)
         assert (found[0] is expected) == is_taken
         assert same(store.install(incoming, found).tree, history.tree)
@@ -266,7 +266,9 @@ def test_one_that_is_sent_to_its_end_is_not_closed_under_the_next_one(
     first = store.open_outgoing()
     assert first is not None
 
-    def read_mark(env: Environment, read_mark: Callable[[Environment], Mark | None] = image.read_mark) -> Mark | None:
+    def read_mark(
+        env: Environment, read_mark: Callable[[Environment], ImageMark | None] = image.read_mark
+    ) -> ImageMark | None:
         """As another thread does, at the worst moment."""
         first.close()
         return read_mark(env)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.storage.histories import History, create, same, send, tree_at
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MisplacedError, StorageError
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 
@@ -305,7 +305,7 @@ def test_what_a_checkpoint_or_an_orderly_stop_vouches_for_is_committed(tmp_path:
     assert same(recovered.tree, history.tree)
     assert store.tail(recovered) == []
     store.append(history.fill(2))
-    store.close(CleanNote(history.tree.zxid, history.tree.digest, 0))
+    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 0))
     store = Store.open(tmp_path)
     assert same(store.recover(committed_only=True).tree, history.tree)
     store.close()

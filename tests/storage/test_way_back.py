@@ -16,8 +16,8 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.image import Mark
-from zkstore.storage.large_files import Haste
+from zkstore.storage.image import ImageMark
+from zkstore.storage.large_files import Urgency
 from zkstore.storage.lmdb_file import way_back
 
 SECTOR_BYTES = 512
@@ -72,7 +72,7 @@ def test_whatever_a_loss_of_power_leaves_of_a_checkpoint_the_one_before_is_whole
     assert loaded(checkpoint).records == records, "as who only looks finds it"
     checkpoint.roll_back()
     assert not (path / way_back.NAME).exists()
-    assert checkpoint.mark() == Mark(2, loaded(checkpoint).digest, 7), "as LMDB finds it"
+    assert checkpoint.mark() == ImageMark(2, loaded(checkpoint).digest, 7), "as LMDB finds it"
     tree = loaded(checkpoint)
     write(checkpoint, tree, third(tree))
     assert loaded(checkpoint).records == tree.records
@@ -99,12 +99,12 @@ def test_a_checkpoint_that_cannot_be_synced_leaves_the_one_before_and_the_next_s
 
 def test_a_server_that_ends_gives_up_a_checkpoint_that_is_not_on_disk(tmp_path: Path) -> None:
     checkpoint, tree, records = two_checkpoints(tmp_path)
-    haste = Haste()
+    haste = Urgency()
     haste.until_s = 0.0
     checkpoint.begin()
     checkpoint.put(third(tree))
     with pytest.raises(GivenUpError):
-        checkpoint.finish(Mark(3, tree.digest, crc=7), tree.sessions, urgency=haste)
+        checkpoint.finish(ImageMark(3, tree.digest, crc=7), tree.sessions, urgency=haste)
     again = Checkpoint(tmp_path)
     again.roll_back()
     assert loaded(again).records == records

@@ -13,11 +13,11 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.storage.store import Store
 from zkstore.takeover import founding as foundings
-from zkstore.takeover.founding import SuccessionNote
-from zkstore.takeover.succession import Founding, SuccessionOrder, founding_of
+from zkstore.takeover.founding import TakeoverRecord
+from zkstore.takeover.succession import Founding, TakeoverRequest, founding_of
 from zkstore.wire import segment as segments
 
-ORDER = SuccessionOrder("0123456789abcdef" * 2, 1, (("zk1", 3888),), 1_000, 1_700_000_000_000)
+ORDER = TakeoverRequest("0123456789abcdef" * 2, 1, (("zk1", 3888),), 1_000, 1_700_000_000_000)
 END = 0x100000006
 
 
@@ -83,14 +83,14 @@ def test_a_log_that_ends_before_the_old_history_does_begins_nothing(tmp_path: Pa
 
 def test_what_is_known_of_a_takeover_outlives_the_process(tmp_path: Path) -> None:
     store, _ = followed(tmp_path, (2,), b"")
-    assert foundings.read_note(store) is None
-    note = SuccessionNote(Founding(ORDER.name, END, 0x200000001, 5), False, ORDER)
+    assert foundings.read_record(store) is None
+    note = TakeoverRecord(Founding(ORDER.name, END, 0x200000001, 5), False, ORDER)
     store.log.set_takeover_state(note)
     store.close()
     store = Store.open(tmp_path)
-    assert foundings.read_note(store) == note
+    assert foundings.read_record(store) == note
     order = [ORDER.name, 1, [["zk1", 3888]], 1_000, 1_700_000_000_000, [], []]
     assert store.log.takeover_state == [[ORDER.name, END, 0x200000001, 5], False, order], "the released format"
     store.log.set_takeover_state(None)
-    assert foundings.read_note(store) is None
+    assert foundings.read_record(store) is None
     store.close()

@@ -28,7 +28,7 @@ from zkstore.model.paths import CONFIG
 from zkstore.storage.store import Store
 from zkstore.takeover import founding as foundings
 from zkstore.takeover import participant, succession_call
-from zkstore.takeover.succession import Founding, Place, SuccessionOrder
+from zkstore.takeover.succession import Founding, Place, TakeoverRequest
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 from zkstore.wire.segment import Segment
@@ -85,7 +85,7 @@ class Heirs:
         ]
         places: tuple[Place, ...] = tuple(("127.0.0.1", each.getsockname()[1]) for each in self.held)
         clients: tuple[Place, ...] = tuple(("127.0.0.1", each.port) for each in self.servers)
-        self.order = SuccessionOrder(NAME, self.ensemble.epoch, places, HOLD_MS, 1_700_000_000_000, clients)
+        self.order = TakeoverRequest(NAME, self.ensemble.epoch, places, HOLD_MS, 1_700_000_000_000, clients)
 
     def tell(self, server: Server, verb: str, **fields: Any) -> Mapping[str, Any]:
         """What it reports then."""
@@ -151,7 +151,7 @@ def test_voters_that_came_by_the_old_servers_files_are_known(heirs: Heirs) -> No
             voter.hangs_up = True
     wait_until(lambda: all(heirs.tell(each, "status")["epoch"] == 2 for each in heirs.servers))
 
-    old = trio.run(plan.old_servers, trio.run(plan.ask_all, addresses, None), (), None)
+    old = trio.run(plan.old_servers, trio.run(plan.fetch_reports, addresses, None), (), None)
 
     assert [each.server_id for each in old] == [1, 2, 3, 4, 5]
 
@@ -205,7 +205,7 @@ def test_an_order_that_makes_no_sense_changes_nothing(heirs: Heirs) -> None:
     for fields in ({"verb": "dance"}, {"verb": "prepare"}, {"verb": "prepare", "order": [1]}, {"verb": "ask"}, endless):
         report = trio.run(partial(succession_call.call, "127.0.0.1", server.port, {**fields, "tokens": [token]}))
         assert report["stage"] == "following"
-        assert report["reason"] not in ("", succession_call.NO_PROOF)
+        assert report["reason"] not in ("", succession_call.NOT_AUTHORISED)
     wrong = {"auth": [["digest", 5], [[], {}]]}
     assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
 
@@ -214,7 +214,7 @@ def test_an_order_from_loopback_needs_the_token_which_the_command_finds(heirs: H
     server, other = heirs.servers[:2]
     for tokens in ([], [""], [other.run(lambda service: service.token)], 5):
         report = heirs.tell(server, "prepare", order=heirs.order, tokens=tokens)
-        assert (report["stage"], report["reason"]) == ("following", succession_call.NO_PROOF)
+        assert (report["stage"], report["reason"]) == ("following", succession_call.NOT_AUTHORISED)
     found = local_servers.tokens_at("127.0.0.1", server.port)
     assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
     assert heirs.tell(server, "prepare", order=heirs.order, tokens=found)["stage"] == "prepared"

@@ -5,68 +5,68 @@ from __future__ import annotations
 import pytest
 
 from tests.takeover.test_succession import ORDER
-from zkstore.takeover.succession import SuccessionStage
+from zkstore.takeover.succession import TakeoverStage
 from zkstore.takeover.takeover import (
     Action,
+    CallServer,
+    Coordinator,
     KillVoter,
+    ParticipantReport,
     ReleaseVoter,
     Step,
     StopVoter,
-    SuccessionReport,
-    SuccessionVerb,
-    Takeover,
-    TellServer,
+    TakeoverVerb,
 )
 
 SERVERS = (1, 2, 3)
 
 
-def taken(takeover: Takeover) -> list[Action]:
+def taken(takeover: Coordinator) -> list[Action]:
     """What is to be done."""
     actions, takeover.actions = takeover.actions, []
     return actions
 
 
-def told(verb: SuccessionVerb, after_zxid: int = 0) -> list[Action]:
+def told(verb: TakeoverVerb, after_zxid: int = 0) -> list[Action]:
     """All new servers are."""
-    return [TellServer(server, verb, after_zxid) for server in SERVERS]
+    return [CallServer(server, verb, after_zxid) for server in SERVERS]
 
 
-def report_all(takeover: Takeover, stage: SuccessionStage, digest: int = 7) -> None:
+def report_all(takeover: Coordinator, stage: TakeoverStage, digest: int = 7) -> None:
     """All new servers have come so far; the first one has logged least."""
     for server in SERVERS:
-        barrier_zxid = 0x500000010 + server if stage is SuccessionStage.PASSED else 0
-        takeover.reported(server, SuccessionReport(stage, ORDER.name, 5, barrier_zxid, 0x500000001, digest))
+        barrier_zxid = 0x500000010 + server if stage is TakeoverStage.PASSED else 0
+        takeover.reported(server, ParticipantReport(stage, ORDER.name, 5, barrier_zxid, 0x500000001, digest))
 
 
-def of_five_voters() -> Takeover:
+def of_five_voters() -> Coordinator:
     """One whose new servers are armed: four of the old ones stand still, and are to be killed."""
-    takeover = Takeover(ORDER, SERVERS, (2, 3, 4, 5), (1,))
-    report_all(takeover, SuccessionStage.PREPARED)
+    takeover = Coordinator(ORDER, SERVERS, (2, 3, 4, 5), (1,))
+    report_all(takeover, TakeoverStage.PREPARED)
     for voter in (2, 3, 4, 5):
         takeover.stopped(voter)
-    report_all(takeover, SuccessionStage.PASSED)
-    report_all(takeover, SuccessionStage.ARMED)
+    report_all(takeover, TakeoverStage.PASSED)
+    report_all(takeover, TakeoverStage.ARMED)
     return takeover
 
 
-def at(step: Step) -> Takeover:
+def at(step: Step) -> Coordinator:
     """A takeover that has come so far, with its actions taken."""
-    takeover = Takeover(ORDER, SERVERS, (2, 3), (1,))
-    assert taken(takeover) == told(SuccessionVerb.PREPARE)
+    takeover = Coordinator(ORDER, SERVERS, (2, 3), (1,))
+    assert taken(takeover) == told(TakeoverVerb.PREPARE)
     if step is not Step.PREPARING:
-        report_all(takeover, SuccessionStage.PREPARED)
+        report_all(takeover, TakeoverStage.PREPARED)
         assert taken(takeover) == [StopVoter(2), StopVoter(3)]
     if step in (Step.PASSING, Step.ARMING, Step.KILLING):
         takeover.stopped(2)
         assert taken(takeover) == []
         takeover.stopped(3)
-        assert taken(takeover) == told(SuccessionVerb.ASK)
+        assert taken(takeover) == told(TakeoverVerb.ASK)
     if step in (Step.ARMING, Step.KILLING):
-        report_all(takeover, SuccessionStage.PASSED)
-        assert taken(takeover) == told(SuccessionVerb.ARM, 0x500000011)
+        report_all(takeover, TakeoverStage.PASSED)
+        assert taken(takeover) == told(TakeoverVerb.ARM, 0x500000011)
     if step is Step.KILLING:
-        report_all(takeover, SuccessionStage.ARMED)
+        report_all(takeover, TakeoverStage.ARMED)
         assert taken(takeover) == [KillVoter(2), KillVoter(3)]
     assert takeover.step is step
     return takeover
@@ -77,7 +77,7 @@ def test_the_leader_is_ended_after_those_that_are_stopped() -> None:
     takeover.killed(3)
     assert taken(takeover) == []
     takeover.killed(2)
-    assert taken(takeover) == [*told(SuccessionVerb.SUCCEED), KillVoter(1)]
+    assert taken(takeover) == [*told(TakeoverVerb.SUCCEED), KillVoter(1)]
     takeover.killed(1)
     assert takeover.step is Step.DONE and taken(takeover) == []
 
@@ -87,8 +87,8 @@ def test_a_failure_before_any_new_server_is_armed_lets_the_stopped_go_at_once(st
     takeover = at(step)
     takeover.fail("the cat")
     released: list[Action] = [ReleaseVoter(2), ReleaseVoter(3)] if step is Step.PASSING else []
-    assert taken(takeover) == [*released, *told(SuccessionVerb.WITHDRAW)]
-    report_all(takeover, SuccessionStage.FOLLOWING)
+    assert taken(takeover) == [*released, *told(TakeoverVerb.WITHDRAW)]
+    report_all(takeover, TakeoverStage.FOLLOWING)
     assert taken(takeover) == []
     assert takeover.step is Step.CALLED_OFF and takeover.reason == "the cat"
 
@@ -96,8 +96,8 @@ def test_a_failure_before_any_new_server_is_armed_lets_the_stopped_go_at_once(st
 def test_who_may_be_armed_hears_that_it_is_called_off_before_the_stopped_go_on() -> None:
     takeover = at(Step.ARMING)
     takeover.fail("the cat")
-    assert taken(takeover) == told(SuccessionVerb.WITHDRAW)
-    report_all(takeover, SuccessionStage.FOLLOWING)
+    assert taken(takeover) == told(TakeoverVerb.WITHDRAW)
+    report_all(takeover, TakeoverStage.FOLLOWING)
     assert taken(takeover) == [ReleaseVoter(2), ReleaseVoter(3)]
 
 
@@ -105,7 +105,7 @@ def test_what_has_ended_of_the_old_ensemble_comes_back_once_all_new_servers_know
     takeover = at(Step.PASSING)
     takeover.fail("the leader died")
     assert not takeover.is_withdrawn
-    report_all(takeover, SuccessionStage.FOLLOWING)
+    report_all(takeover, TakeoverStage.FOLLOWING)
     assert takeover.is_withdrawn
 
 
@@ -122,7 +122,7 @@ def test_who_was_told_to_end_is_not_told_to_go_on() -> None:
     takeover.ran_again(2)
     takeover.ran_again(3)
     taken(takeover)
-    report_all(takeover, SuccessionStage.FOLLOWING)
+    report_all(takeover, TakeoverStage.FOLLOWING)
     assert taken(takeover) == []
 
 
@@ -133,14 +133,14 @@ def test_what_became_of_the_stopped_is_not_guessed() -> None:
     takeover.killed(2)
     takeover.ran_again(3)
     assert takeover.step is Step.CALLED_OFF
-    assert taken(takeover) == told(SuccessionVerb.WITHDRAW)
+    assert taken(takeover) == told(TakeoverVerb.WITHDRAW)
 
 
 def test_different_trees_at_one_zxid_call_it_off() -> None:
     takeover = at(Step.PASSING)
     for server in SERVERS:
         takeover.reported(
-            server, SuccessionReport(SuccessionStage.PASSED, ORDER.name, 5, 0x500000010, 0x500000001, server // 3)
+            server, ParticipantReport(TakeoverStage.PASSED, ORDER.name, 5, 0x500000010, 0x500000001, server // 3)
         )
     assert takeover.step is Step.CALLED_OFF
     assert "trees" in takeover.reason
@@ -148,7 +148,7 @@ def test_different_trees_at_one_zxid_call_it_off() -> None:
 
 def test_a_server_that_refuses_calls_it_off() -> None:
     takeover = at(Step.PREPARING)
-    takeover.reported(2, SuccessionReport(SuccessionStage.FOLLOWING, reason="no leader"))
+    takeover.reported(2, ParticipantReport(TakeoverStage.FOLLOWING, reason="no leader"))
     assert takeover.reason == "new server 3 of your list: no leader"
 
 
@@ -160,7 +160,7 @@ def test_of_five_voters_one_may_run_again_and_is_ended_later() -> None:
     takeover.killed(3)
     assert takeover.step is Step.KILLING and taken(takeover) == []
     takeover.killed(4)
-    assert taken(takeover) == [*told(SuccessionVerb.SUCCEED), KillVoter(1), KillVoter(5)]
+    assert taken(takeover) == [*told(TakeoverVerb.SUCCEED), KillVoter(1), KillVoter(5)]
     takeover.killed(5)
     takeover.killed(1)
     assert takeover.step is Step.DONE

@@ -13,7 +13,7 @@ from zkstore.wire.messages import ENROLLED, FRESH, LinkMessage, Message, Snapsho
 from zkstore.wire.segment import Segment
 from zkstore.zab import effects as fx
 from zkstore.zab.effects import DiskEffect, Effect
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 from zkstore.zab.membership import Membership, parse
 from zkstore.zab.peer import Peer
 from zkstore.zab.settings import DurableState, PeerSettings
@@ -29,7 +29,7 @@ def members(*voters: int, observers: Iterable[int] = (), version: int = 0, more:
 
 
 def make_segment(
-    point: Point, first_zxid: int | None = None, count: int = 1, *, tag: int = 0, digest_zxid: int = 0
+    point: LogPosition, first_zxid: int | None = None, count: int = 1, *, tag: int = 0, digest_zxid: int = 0
 ) -> Segment:
     """The segment of `count` txns that follows `point`; `tag` makes its content different."""
     return segment.encode(
@@ -42,7 +42,7 @@ def make_segment(
     )
 
 
-def make_chain(*lasts: int, after: Point = BEGINNING, tag: int = 0) -> list[Segment]:
+def make_chain(*lasts: int, after: LogPosition = BEGINNING, tag: int = 0) -> list[Segment]:
     """Segments of one txn each, at these zxids."""
     chain: list[Segment] = []
     for zxid in lasts:
@@ -58,15 +58,15 @@ class Disk:
         self.promised = self.adopted = 0
         self.ensemble_id: bytes | None = None
         self.enrolment = FRESH
-        self.start: Point = BEGINNING
+        self.start: LogPosition = BEGINNING
         self.segments: list[Segment] = []
-        self.arriving: tuple[Point, list[tuple[bytes, bytes]]] | None = None
+        self.arriving: tuple[LogPosition, list[tuple[bytes, bytes]]] | None = None
 
     @property
-    def end(self) -> Point:
+    def end(self) -> LogPosition:
         return (self.segments[-1].last_zxid, self.segments[-1].crc) if self.segments else self.start
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         for one in reversed(self.segments):
             if one.last_zxid <= zxid:
                 return one.last_zxid, one.crc
@@ -98,12 +98,12 @@ class Disk:
                 self.adopted = effect.epoch
                 if effect.enrols:
                     self.enrolment = ENROLLED
-            case fx.Belong():
+            case fx.SetEnsembleId():
                 self.ensemble_id = effect.ensemble_id
             case fx.Append():
                 assert (effect.segment.prev_zxid, effect.segment.prev_crc) == self.end, "the log is a chain"
                 self.segments.append(effect.segment)
-            case fx.Cut():
+            case fx.TruncateLog():
                 self.segments = [one for one in self.segments if one.last_zxid <= effect.zxid]
             case fx.InstallBegin():
                 self.arriving = ((effect.zxid, effect.crc), [])
@@ -195,7 +195,7 @@ class Node:
                 self.learned = [zxid for zxid in self.learned if zxid <= effect.zxid]
             case fx.Replaced():
                 self.learned, self.applied = [], effect.zxid
-            case fx.Note():
+            case fx.LogLine():
                 self.notes.append(effect.text)
             case fx.Stop():
                 self.stops.append(effect)
@@ -312,7 +312,7 @@ class World:
                 self.dial(me, effect.link, effect.server_id)
             case fx.Send():
                 self.send(me, effect.link, effect.message)
-            case fx.HangUp():
+            case fx.CloseLink():
                 node.story.append(effect)
                 far = self.ends.pop((me, effect.link), None)
                 if far is not None:

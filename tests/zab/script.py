@@ -34,7 +34,7 @@ from zkstore.zab.core import Core
 from zkstore.zab.effects import DiskEffect, Effect
 from zkstore.zab.leading.leader import Leader
 from zkstore.zab.learning.learner import Learner
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.settings import PeerSettings
 
@@ -126,7 +126,7 @@ class Script:
 
     def hung_up(self, link: int = LINK) -> str | None:
         """Why the link was closed; None if it was not."""
-        reasons = [effect.reason for effect in self.all(fx.HangUp) if effect.link == link]
+        reasons = [effect.reason for effect in self.all(fx.CloseLink) if effect.link == link]
         return reasons[-1] if reasons else None
 
 
@@ -225,7 +225,7 @@ class LearnerScript(Script):
         return self
 
 
-def proposal(after: Point, zxid: int, committed: int = 0, *, tag: int = 0) -> Propose:
+def proposal(after: LogPosition, zxid: int, committed: int = 0, *, tag: int = 0) -> Propose:
     """A segment of one txn after `after`, and how far the leader has committed."""
     return Propose(PROPOSE, make_segment(after, zxid, tag=tag).data, committed, ())
 

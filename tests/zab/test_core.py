@@ -58,7 +58,7 @@ def test_what_the_disk_loses_is_dropped() -> None:
 def test_a_cut_that_failed_leaves_what_was_to_be_cut() -> None:
     script = Script(*CHAIN)
     script.core.truncate((2, CHAIN[1].crc))
-    script.core.fail(fx.Cut(2))
+    script.core.fail(fx.TruncateLog(2))
     assert script.core.end[0] == 4 and script.all(fx.Dropped) == []
     assert script.core.is_end(3)
 

@@ -7,7 +7,7 @@ from tests.zab.script import ENSEMBLE, LeaderScript, LearnerScript
 from zkstore.wire import messages as m
 from zkstore.wire.messages import ENROLLED, FRESH, LEADING, LEARNING, LOST
 from zkstore.zab import effects as fx
-from zkstore.zab.enrolment import declared, why_not
+from zkstore.zab.enrolment import declared, describe_unenrolled
 
 LONG_MS = 60_000
 
@@ -140,7 +140,7 @@ def test_a_wiped_server_is_brought_in_step_and_votes_after_the_next_commit() -> 
     wipe(world[1])
     world.start(1)
     world.run(200)
-    assert fx.Fill() in world[3].story, "on an idle leader, something is to be proposed"
+    assert fx.ProposeNoop() in world[3].story, "on an idle leader, something is to be proposed"
     [learner] = [learner for learner in world[3].peer.learners() if learner.server_id == 1]
     assert learner.is_up_to_date and not learner.is_enrolled
     world.leader().propose()
@@ -326,8 +326,8 @@ def test_what_has_begun_to_arrive_is_said() -> None:
 
 
 def test_the_log_names_who_does_not_count_and_why() -> None:
-    assert why_not({1: ENROLLED, 2: ENROLLED}) == ""
-    text = why_not({1: ENROLLED, 2: FRESH, 3: FRESH, 4: LOST, 5: LEARNING})
+    assert describe_unenrolled({1: ENROLLED, 2: ENROLLED}) == ""
+    text = describe_unenrolled({1: ENROLLED, 2: FRESH, 3: FRESH, 4: LOST, 5: LEARNING})
     assert "servers 2, 3 (their data directories were empty)" in text
     assert "servers 5 (they have not caught up with a leader yet)" in text
     assert "servers 4 (their data was damaged" in text
@@ -337,7 +337,7 @@ def test_only_a_voter_says_that_it_has_a_vote() -> None:
     for config, notes in ((members(1, 2, 3), 1), (members(2, 3, observers=(1,)), 0), (members(2, 3), 0)):
         script = LearnerScript(enrolment=FRESH, config=config).serving()
         script.receive(m.Enrol(m.ENROL, 5))
-        said_so = [note for note in script.all(fx.Note) if "this server has a vote from now on" in note.text]
+        said_so = [note for note in script.all(fx.LogLine) if "this server has a vote from now on" in note.text]
         assert len(said_so) == notes
         script.disk_all()
         assert script.core.is_enrolled, "it will count once it is made a voter"

@@ -88,4 +88,4 @@ def test_a_server_listens_where_its_lines_say_or_where_was_agreed_on() -> None:
 def test_lines_count_until_the_ensemble_knows_better(
     named: Membership, before: Membership, now: Membership, clients_decide: bool, settled: bool
 ) -> None:
-    assert own_lines.are_settled(named, before, now, clients_decide=clients_decide) is settled
+    assert own_lines.is_superseded(named, before, now, clients_decide=clients_decide) is settled

@@ -6,18 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.zab.quorums import Grouped, Joint, Majority, Quorums, agreed_point
+from zkstore.zab.quorums import Hierarchical, Joint, Majority, Quorums, agreed_point
 
 IDS = st.integers(1, 9)
 
 
 @st.composite
-def grouped(draw: st.DrawFn) -> Grouped:
+def grouped(draw: st.DrawFn) -> Hierarchical:
     ids = sorted(draw(st.sets(IDS, min_size=1)))
     weights = draw(st.lists(st.integers(0, 4), min_size=len(ids), max_size=len(ids)).filter(any))
     group_of = draw(st.lists(st.integers(1, 3), min_size=len(ids), max_size=len(ids)))
     groups = {g: frozenset(i for i, of in zip(ids, group_of, strict=True) if of == g) for g in group_of}
-    return Grouped(tuple(groups[g] for g in sorted(groups)), tuple(zip(ids, weights, strict=True)))
+    return Hierarchical(tuple(groups[g] for g in sorted(groups)), tuple(zip(ids, weights, strict=True)))
 
 
 majorities = st.frozensets(IDS, min_size=1).map(Majority)
@@ -79,7 +79,7 @@ def test_more_than_half_of_the_voters_decide(voters: set[int], ids: set[int], de
     assert Majority(frozenset(voters)).has_quorum(ids) is decides
 
 
-THREE_GROUPS = Grouped(
+THREE_GROUPS = Hierarchical(
     (frozenset({1, 2, 3}), frozenset({4, 5, 6}), frozenset({7, 8, 9})),
     tuple((i, 0 if i > 6 else 1) for i in range(1, 10)),
 )
@@ -100,7 +100,7 @@ def test_more_than_half_of_the_groups_that_weigh_decide(ids: set[int], decides: 
 
 
 def test_within_a_group_weight_counts_and_not_heads() -> None:
-    quorums = Grouped((frozenset({1, 2, 3}),), ((1, 3), (2, 1), (3, 1)))
+    quorums = Hierarchical((frozenset({1, 2, 3}),), ((1, 3), (2, 1), (3, 1)))
     assert quorums.has_quorum({1})
     assert not quorums.has_quorum({2, 3})
 

@@ -33,14 +33,14 @@ def test_servers_without_a_place_are_at_one_machine(hosts: dict[int, str]) -> No
     for n, host in hosts.items():
         expected = "127.0.0.1" if host in WILDCARDS else members({n: host}).by_id[n].addresses[0].host
         assert found.by_id[n].addresses[0].host == expected
-        assert not wildcard_hosts.is_lost(found, n)
+        assert not wildcard_hosts.lacks_routable_address(found, n)
 
 
 @given(st.dictionaries(st.integers(1, 9), st.one_of(nowhere, somewhere), min_size=1), st.integers(10, 12), somewhere)
 def test_among_others_who_is_nowhere_is_lost(hosts: dict[int, str], other: int, place: str) -> None:
     named = members({**hosts, other: place})
     assert wildcard_hosts.on_one_machine(named) == named
-    assert {n for n in named.by_id if wildcard_hosts.is_lost(named, n)} == {
+    assert {n for n in named.by_id if wildcard_hosts.lacks_routable_address(named, n)} == {
         n for n, host in hosts.items() if host in WILDCARDS + LOOPBACKS
     }
 
@@ -48,7 +48,7 @@ def test_among_others_who_is_nowhere_is_lost(hosts: dict[int, str], other: int, 
 @given(nowhere, st.dictionaries(st.integers(2, 9), somewhere, min_size=1), st.lists(somewhere, min_size=1, max_size=3))
 def test_a_lost_server_is_where_others_say(own: str, others: dict[int, str], found: list[str]) -> None:
     named, said = members({1: own, **others}), "|".join(f"{host}:1{n}:2{n}" for n, host in enumerate(found))
-    corrected = wildcard_hosts.with_addresses(named, 1, wildcard_hosts.addresses_in(said))
+    corrected = wildcard_hosts.with_addresses(named, 1, wildcard_hosts.parse_addresses(said))
     assert corrected == parse("\n".join([f"server.1={said}", *list(named.lines())[1:]]))
 
 
@@ -56,17 +56,17 @@ def test_a_lost_server_is_where_others_say(own: str, others: dict[int, str], fou
     "said", ["", "zk1", "zk1:2888", "0.0.0.0:2888:3888", "localhost:2888:3888", "zk1:0:3888", "x" * 300 + ":1:2 :3"]
 )
 def test_what_others_say_that_makes_no_sense_is_passed_over(said: str) -> None:
-    assert wildcard_hosts.addresses_in(said) == ()
+    assert wildcard_hosts.parse_addresses(said) == ()
 
 
 def test_what_was_agreed_on_says_where_a_lost_server_is() -> None:
     agreed = members({1: "zk1", 2: "zk2", 3: "zk3"}, version=1)
     named = members({1: "0.0.0.0", 2: "zk2", 3: "zk3"})
-    assert own_lines.with_own_place(named, 1, agreed).has_same_members(agreed)
+    assert own_lines.with_own_address(named, 1, agreed).has_same_members(agreed)
 
     copied = members({1: "0.0.0.0", 2: "staging2", 3: "staging3"})
-    assert own_lines.with_own_place(copied, 1, agreed) == copied, "the data comes from elsewhere"
-    assert own_lines.with_own_place(agreed, 1, members({1: "old", 2: "zk2", 3: "zk3"})) == agreed
+    assert own_lines.with_own_address(copied, 1, agreed) == copied, "the data comes from elsewhere"
+    assert own_lines.with_own_address(agreed, 1, members({1: "old", 2: "zk2", 3: "zk3"})) == agreed
 
 
 @given(st.dictionaries(st.integers(1, 5), st.one_of(nowhere, somewhere), min_size=1))

@@ -31,7 +31,7 @@ from tools.harness.load_requests import create_request, delete_request, set_requ
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import ContestantError, RunningServer, scratch
 from zkstore.configuration.setting_values import byte_count
-from zkstore.storage.durable_files import bytes_below
+from zkstore.storage.durable_files import disk_usage_bytes
 
 _ROOT: Final = b"/endurance"
 _MIX: Final = (("set", 6), ("create", 2), ("delete", 2))
@@ -171,7 +171,7 @@ def watch(
             load.percentile(took_us, 0.5) / 1000,
             load.percentile(took_us, 0.99) / 1000,
             max(took_us, default=0) / 1000,
-            bytes_below(data) / _MIB,
+            disk_usage_bytes(data) / _MIB,
             memory.resident_mib,
             memory.anonymous_mib,
             server.written_bytes() / _MIB,

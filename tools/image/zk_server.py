@@ -22,7 +22,7 @@ from zkstore.configuration import config as configuration
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.server.access import owner_token
-from zkstore.storage.directory import has_apaches_data
+from zkstore.storage.directory import has_apache_data
 from zkstore.version import ZOOKEEPER_VERSION
 
 if TYPE_CHECKING:
@@ -138,13 +138,13 @@ def _stay_where_the_data_is(config: Config, environ: MutableMapping[str, str]) -
 def _holds_old_files(config: Config) -> bool:
     """Whether there are some that nobody has taken over yet."""
     places = (config.data_dir, config.data_dir / _TAKEN_OVER)
-    return has_apaches_data(config.data_dir) and not any((place / "format").exists() for place in places)
+    return has_apache_data(config.data_dir) and not any((place / "format").exists() for place in places)
 
 
 def _take_over(config: Config) -> int:
     """Import the old files. Returns the exit code."""
     source, target = config.data_dir, config.data_dir / _TAKEN_OVER
-    logs = config.data_log_dir or next((place for place in _OLD_LOGS if has_apaches_data(place)), source)
+    logs = config.data_log_dir or next((place for place in _OLD_LOGS if has_apache_data(place)), source)
     return zkstore(["import", str(source), str(target), "--log-directory", str(logs)])
 
 

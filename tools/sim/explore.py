@@ -23,7 +23,7 @@ from tools.sim.exploration.explorer import ExplorationReport
 from tools.sim.exploration.scenarios import SCENARIOS, WALK
 from tools.sim.takeover_model.transitions import Courses
 from tools.sim.takeover_model.world import Chances, first_moment
-from zkstore.takeover.succession import SuccessionStage
+from zkstore.takeover.succession import TakeoverStage
 
 _WALK_STEPS_MAX = 2_000
 _SERVER_STATES_MAX = 100_000
@@ -99,7 +99,7 @@ def _take_over(seeds: range) -> int:
     """From each stage on, with three and five old voters; some are without a delay, so that there must be an end."""
     anything = Courses(Chances(proposals=3, partings=1, deaths=1, crashes=1, returns=1, failures=2))
     prompt = Courses(Chances(proposals=3, deaths=1, failures=1), is_prompt=True)
-    stages = (SuccessionStage.FOLLOWING, SuccessionStage.PREPARED, SuccessionStage.PASSED, SuccessionStage.ARMED)
+    stages = (TakeoverStage.FOLLOWING, TakeoverStage.PREPARED, TakeoverStage.PASSED, TakeoverStage.ARMED)
     three, five = ([prompt.lead_on(first_moment(voters, 3), stage) for stage in stages] for voters in (3, 5))
     kinds = [(anything, three), (anything, five), (prompt, three)]
     began, steps, successes = time.perf_counter(), 0, 0

@@ -18,9 +18,9 @@ from typing import Final
 from zkstore.admin import facts, java_text
 from zkstore.configuration.config import Config
 from zkstore.errors import ProtocolError
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
-from zkstore.replica.conversation import ClientConnection, Word
+from zkstore.replica.conversation import ClientConnection, FourLetterWordHandler
 from zkstore.server.figures import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
@@ -65,7 +65,7 @@ class FourLetterWords:
         return b"%d" % self._view.trace_mask
 
 
-def words_of(config: Config, view: ServerView) -> Mapping[bytes, Word]:
+def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetterWordHandler]:
     """Return a handler for each four-letter word, in the form that client connections call.
 
     The words change nothing that clients rely on. So an exception in one closes its connection, and does not stop the
@@ -300,7 +300,7 @@ def _wchc(view: ServerView) -> str:
 
 def _path(path: bytes) -> str:
     r"""Escape a path to one line, so that a watch on /a\\n0x1 cannot be mistaken for another session."""
-    return on_a_line(path.decode("utf-8", "replace"))
+    return escape_line(path.decode("utf-8", "replace"))
 
 
 _ALWAYS_AVAILABLE: Final[dict[bytes, Callable[[ServerView], str]]] = {b"envi": _envi, b"isro": _isro, b"ruok": _ruok}

@@ -19,7 +19,7 @@ from zkstore.admin.metrics import scraping
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.net.certificates import Certificates
-from zkstore.net.http.connection import Bounds
+from zkstore.net.http.connection import ConnectionLimits
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
@@ -84,7 +84,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
         _routes(cast(ServerView, Recovering(config)), _RECOVERY_ROUTES),
         names=names(config),
         certificates=certificates,
-        bounds=Bounds(idle_s=config.admin_idle_timeout_ms / 1000),
+        bounds=ConnectionLimits(idle_s=config.admin_idle_timeout_ms / 1000),
         connections_max=descriptors.http_bounds().admin_connections,
     )
 
@@ -92,7 +92,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
         def attach(service: Service) -> None:
             """Switch to the routes of the recovered server."""
-            page = page_opening.of_server(service)
+            page = page_opening.for_server(service)
             server.routes, server.token = _routes(service.view, page.routes), service.token
             server.lender = service.replica.memory
             nursery.start_soon(page.run)

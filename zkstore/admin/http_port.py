@@ -70,7 +70,7 @@ def _publish_owner_link(config: Config, listeners: list[Listener], token: str, s
     """Save and show the owner's link. It is never logged, because a log has more readers than the data directory."""
     links = (owner_token.link(*each.address, token, is_secure=config.admin_force_https) for each in listeners)
     link = next(filter(None, links), "")
-    owner_token.leave(config.data_dir, token, link)
+    owner_token.write_files(config.data_dir, token, link)
     if link and not show(f"{_INVITATION} {link}"):
         place = shlex.quote(str(config.data_dir.absolute()))
         logger.info("%s the link that `zkstore link --data-dir %s` prints", _INVITATION, place)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zkstore.apache import conversion
-from zkstore.apache.interpreter import Arriving
+from zkstore.apache.interpreter import ReceivedSnapshot
 from zkstore.checksum import crc32
 from zkstore.model.tree import Tree
 from zkstore.wire.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, SnapshotEnd
@@ -14,7 +14,7 @@ from zkstore.wire.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, S
 _ROWS: Final = 2_000
 
 
-class Arrival:
+class ConvertedSnapshot:
     """A converted tree. Create it in a thread, because a large tree takes seconds.
 
     Attributes:
@@ -22,7 +22,7 @@ class Arrival:
         begin, end: The messages that the learner gets before and after the rows.
     """
 
-    def __init__(self, arriving: Arriving) -> None:
+    def __init__(self, arriving: ReceivedSnapshot) -> None:
         theirs, zxid = arriving
         conversion.count_quotas(theirs)  # Txns do not carry quota usage, so each server computes it.
         sessions = conversion.sessions(theirs)

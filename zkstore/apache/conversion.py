@@ -19,9 +19,9 @@ from zkstore.model.apply import is_stored_only
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 from zkstore.model.record import IMAGE_OVERHEAD, digest_of
-from zkstore.model.slices import Families
+from zkstore.model.slices import ChildIndexBuilder
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
-from zkstore.model.tree import READ_ONLY_ACL, SessionRecord, Sums
+from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 
 _NO_MEMBERS: Final = Struct(">q40xi16x")  # key of the ACL, aversion
 _PROGRESS_ZNODES: Final = 100_000
@@ -32,7 +32,7 @@ _RANDOM_FACTOR: Final = 0x5DEECE66D
 _RANDOM_MASK: Final = (1 << 48) - 1
 
 
-class Settled(NamedTuple):
+class CleanUpResult(NamedTuple):
     """What `clean_up` removed from a tree.
 
     Attributes:
@@ -44,7 +44,7 @@ class Settled(NamedTuple):
     old_members: bytes
 
 
-def settle(tree: ApacheTree, zxid: int) -> Settled:
+def clean_up(tree: ApacheTree, zxid: int) -> CleanUpResult:
     """Prepare a replayed tree for serving, as Apache does at startup.
 
     This deletes ephemerals without a session, recomputes quota usage, and creates any missing built-in znodes. It also
@@ -62,7 +62,7 @@ def settle(tree: ApacheTree, zxid: int) -> Settled:
             tree.remove(CONFIG)
         tree.load(CONFIG, bytes(4) + _NO_MEMBERS.pack(tree.acl_key(READ_ONLY_ACL), -1))
     count_quotas(tree)
-    return Settled(orphans, old_members)
+    return CleanUpResult(orphans, old_members)
 
 
 def count_quotas(tree: ApacheTree) -> None:
@@ -111,7 +111,7 @@ class Converted(NamedTuple):
     records: dict[bytes, bytes]
     paths: list[bytes]
     children: dict[bytes, dict[bytes, None]]
-    sums: Sums
+    sums: RecordTotals
 
 
 def convert(tree: ApacheTree) -> Converted:
@@ -121,7 +121,7 @@ def convert(tree: ApacheTree) -> Converted:
     """
     paths = sorted(tree.nodes)
     paths[0] = ROOT
-    families = Families()
+    families = ChildIndexBuilder()
     for at in range(0, len(paths), _SLICE):
         families.add(paths[at : at + _SLICE])
     families.finish()
@@ -144,7 +144,7 @@ def convert(tree: ApacheTree) -> Converted:
         nodes[path] = record = _record(tree, path, nodes[path], counts.get(path, 0), extras)
         digest += digest_of(path, record)
         data_bytes += len(path) + len(record) - IMAGE_OVERHEAD
-    return Converted(nodes, paths, children, Sums(odd, digest, data_bytes))
+    return Converted(nodes, paths, children, RecordTotals(odd, digest, data_bytes))
 
 
 def records(tree: ApacheTree, progress: Callable[[str], None]) -> Iterator[tuple[bytes, bytes]]:

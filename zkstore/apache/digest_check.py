@@ -45,7 +45,7 @@ class Difference(NamedTuple):
 
 
 class DigestCheck:
-    """A `replica.state.Witness` that checks the replica's tree, and counts its comparisons in the replica's stats."""
+    """A `replica.state.ApplyHook` that checks the replica's tree, and counts its comparisons in the replica's stats."""
 
     __slots__ = ("_arrived", "_digest", "_expected", "_replica", "_report", "_tree", "digests")
 

@@ -21,7 +21,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import OriginNote
 from zkstore.model.txns import ErrorTxn
-from zkstore.replica.clients.connecting import CREATION
+from zkstore.replica.clients.connecting import CREATE_SESSION_BODY
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
@@ -54,7 +54,7 @@ _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
     Opcode.MULTI: MultiRequest.decode,
 }
 
-NEVER_DONE: Final = DeleteRequest(b"/", -1).encode()
+REJECTED_DELETE: Final = DeleteRequest(b"/", -1).encode()
 """A delete that every leader rejects. It replaces a malformed request, so that a zxid is used and order is kept."""
 
 
@@ -85,10 +85,10 @@ class ForwardedRequests:
         self._forwarded.append(forward)
         if not is_readable(forward.opcode, forward.body):
             self._unreadable.add(forward.ticket)
-            forward = forward._replace(opcode=Opcode.DELETE, body=NEVER_DONE)
+            forward = forward._replace(opcode=Opcode.DELETE, body=REJECTED_DELETE)
         if forward.opcode == Opcode.CREATE_SESSION:
             # Apache derives the password from the session id, so it is not sent.
-            forward = forward._replace(body=forward.body[: CREATION.size - limits.PASSWORD_BYTES])
+            forward = forward._replace(body=forward.body[: CREATE_SESSION_BODY.size - limits.PASSWORD_BYTES])
         elif forward.opcode == Opcode.CLOSE_SESSION:
             forward = forward._replace(body=b"")
         return _request(forward)

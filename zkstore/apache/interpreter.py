@@ -71,26 +71,26 @@ PACKET_BYTES_MAX: Final = 64 << 20
 """The ensemble's jute.maxbuffer may exceed this server's, and a session's list of ephemerals may exceed both."""
 
 
-class StrangerError(ProtocolError):
+class ForeignEnsembleError(ProtocolError):
     """The leader belongs to a different ensemble than this server's data."""
 
 
-class DoubtfulLeaderError(ProtocolError):
+class StaleLeaderError(ProtocolError):
     """The leader may have lost its quorum without noticing, and would discard txns that may be acknowledged."""
 
 
-class TakenNumberError(ProtocolError):
+class ServerIdTakenError(ProtocolError):
     """A voter in the ensemble has the id that this server chose, so the leader would confuse the two."""
 
 
-class Arriving(NamedTuple):
+class ReceivedSnapshot(NamedTuple):
     """A complete tree from the leader, exact as of `zxid`."""
 
     tree: ApacheTree
     zxid: int
 
 
-class Interpreter:
+class LeaderAdapter:
     """The protocol state of one connection to an Apache leader.
 
     Attributes:
@@ -123,7 +123,7 @@ class Interpreter:
         self.to_learner: deque[LinkMessage] = deque()
         self.epoch = 0
         self.members = b""
-        self.arriving: Arriving | None = None
+        self.arriving: ReceivedSnapshot | None = None
         self._replica = replica
         self._server_id = server_id
         self._ensemble_id = ensemble_id
@@ -148,7 +148,7 @@ class Interpreter:
         self._open_bytes = 0
         self._requests = ForwardedRequests(replica)
         self._owned = SessionEphemerals(replica)
-        self._uncommitted = Uncommitted()
+        self._uncommitted = CommitTracker()
         self._pings: deque[int | None] = deque()
         self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
 
@@ -232,7 +232,7 @@ class Interpreter:
             self.epoch = epoch_of(packet.zxid)
             self._send_new_epoch()
         elif kind in (packets.SNAP, packets.TRUNC) and packet.zxid < self._keeps_zxid(self.epoch):
-            raise DoubtfulLeaderError(f"the leader does not know {self._keeps_zxid(self.epoch):#x} to be committed yet")
+            raise StaleLeaderError(f"the leader does not know {self._keeps_zxid(self.epoch):#x} to be committed yet")
         elif kind == packets.SNAP:
             self._zxid = packet.zxid
         elif kind == packets.TRUNC:
@@ -244,7 +244,7 @@ class Interpreter:
         elif kind == packets.NEW_LEADER:
             self.members = data
             if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, data):
-                raise TakenNumberError(f"server {self._server_id} is a voter of the ensemble, and has our id")
+                raise ServerIdTakenError(f"server {self._server_id} is a voter of the ensemble, and has our id")
             self._send(packets.ACK, self.epoch << 32)
             self._uncommitted.may_confirm = True
             if self._tree is None:
@@ -369,7 +369,7 @@ class Interpreter:
     def _publish_snapshot(self) -> None:
         """Publish the received snapshot. Installing it is irreversible, so this waits until a quorum has it too."""
         if self._tree is not None:
-            self.arriving = Arriving(self._tree, self._zxid)
+            self.arriving = ReceivedSnapshot(self._tree, self._zxid)
             self._tree = None
             self._held = deque()
 
@@ -450,10 +450,10 @@ class Interpreter:
             return
         sessions = self._replica.tree.sessions
         touched = [(each, sessions[each].timeout_ms) for each in message.touched if each in sessions]
-        self._send(packets.PING, zxid, packets.heard(touched))
+        self._send(packets.PING, zxid, packets.touched_sessions(touched))
 
 
-class Uncommitted:
+class CommitTracker:
     """Tracks which of an Apache leader's txns are logged, acknowledged and committed.
 
     An observer receives a txn when it is committed. A follower, even without a vote, receives it earlier, acknowledges

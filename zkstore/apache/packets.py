@@ -153,7 +153,7 @@ def revalidation(session_id: int, timeout_ms: int) -> bytes:
     return _SESSION.pack(session_id, timeout_ms)
 
 
-def heard(sessions: Iterable[tuple[int, int]]) -> bytes:
+def touched_sessions(sessions: Iterable[tuple[int, int]]) -> bytes:
     """Encode a PING reply's payload, never null: each session active since the last one, with its timeout in ms."""
     return b"".join([_SESSION.pack(*session) for session in sessions])
 

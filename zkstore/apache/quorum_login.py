@@ -19,7 +19,7 @@ _TOKEN_BYTES_MAX: Final = 4096
 _DIGEST_URI: Final = "zookeeper-quorum/zk-quorum-sasl-md5"
 
 
-class QuorumLogin:
+class QuorumAuth:
     """The learner's side of one DIGEST-MD5 exchange.
 
     Attributes:

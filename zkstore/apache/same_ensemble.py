@@ -6,7 +6,7 @@ tree's zxid must exist in this tree, with the same czxid and ctime.
 
 from __future__ import annotations
 
-from zkstore.apache.interpreter import Arriving, StrangerError
+from zkstore.apache.interpreter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.tree import split
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
@@ -14,12 +14,12 @@ from zkstore.model.tree import Tree
 _OF_EVERY_SERVER = b"/zookeeper"
 
 
-def holds_something(tree: Tree) -> bool:
+def has_user_znodes(tree: Tree) -> bool:
     """Return whether the tree has any znodes besides the built-in ones."""
     return any(not path.startswith(_OF_EVERY_SERVER) for path in tree.records if path != ROOT)
 
 
-def refuse_stranger(local: Tree, arriving: Arriving, *, is_known: bool = False) -> None:
+def check_same_ensemble(local: Tree, arriving: ReceivedSnapshot, *, is_known: bool = False) -> None:
     """Raise ForeignEnsembleError unless there is evidence that the snapshot continues this server's tree.
 
     If the ensemble `is_known`, the snapshot only has to be at least as new, because it may have been requested to
@@ -27,7 +27,7 @@ def refuse_stranger(local: Tree, arriving: Arriving, *, is_known: bool = False) 
     """
     remote, zxid = arriving
     if zxid < local.zxid:
-        raise StrangerError(f"the leader's tree is at zxid {zxid:#x}, behind this server's {local.zxid:#x}")
+        raise ForeignEnsembleError(f"the leader's tree is at zxid {zxid:#x}, behind this server's {local.zxid:#x}")
     if is_known or not local.zxid:
         return
     known = 0
@@ -38,7 +38,7 @@ def refuse_stranger(local: Tree, arriving: Arriving, *, is_known: bool = False) 
         stat = local.stat(path or ROOT) if (path or ROOT) in local.records else None
         if stat is None or (stat.czxid, stat.ctime_ms) != (there.czxid, there.ctime_ms):
             name = path.decode(errors="replace")
-            raise StrangerError(f"the leader created {name} at {there.czxid:#x}, and this server did not")
+            raise ForeignEnsembleError(f"the leader created {name} at {there.czxid:#x}, and this server did not")
         known += 1
-    if not known and holds_something(local):
-        raise StrangerError(f"the leader has none of the znodes that this server had at {local.zxid:#x}")
+    if not known and has_user_znodes(local):
+        raise ForeignEnsembleError(f"the leader has none of the znodes that this server had at {local.zxid:#x}")

@@ -48,7 +48,7 @@ class Header(NamedTuple):
     kind: int
 
 
-class Verbs(Protocol):
+class TxnVisitor(Protocol):
     """The operations that a txn can perform. `ApacheTree` applies them, and `translation` collects them."""
 
     def create(
@@ -89,7 +89,7 @@ def header_of(body: bytes) -> Header:
     return Header(*HEADER.unpack_from(body))
 
 
-def apply(tree: Verbs, header: Header, body: bytes) -> int | None:
+def apply(tree: TxnVisitor, header: Header, body: bytes) -> int | None:
     """Decode a txn and perform its operations on `tree`. Return its digest, if it has one.
 
     Raises DamageError for an unknown type, and ProtocolError for a truncated record.
@@ -108,47 +108,47 @@ def apply(tree: Verbs, header: Header, body: bytes) -> int | None:
 # --- by type --------------------------------------------------------------------------------------
 
 
-def _create(tree: Verbs, header: Header, reader: Reader) -> None:
+def _create(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     path, data, acl = _path(reader), reader.buffer(), _acl(reader)
     owner = header.session_id if reader.boolean() else 0
     parent_cversion = reader.int32() if reader.remaining else -1  # absent before 3.4
     tree.create(header.zxid, header.time_ms, path, data, acl, owner, parent_cversion)
 
 
-def _create_container(tree: Verbs, header: Header, reader: Reader) -> None:
+def _create_container(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     path, data, acl = _path(reader), reader.buffer(), _acl(reader)
     tree.create(header.zxid, header.time_ms, path, data, acl, CONTAINER_OWNER, reader.int32())
 
 
-def _create_ttl(tree: Verbs, header: Header, reader: Reader) -> None:
+def _create_ttl(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     path, data, acl = _path(reader), reader.buffer(), _acl(reader)
     parent_cversion, ttl_ms = reader.int32(), reader.int64()
     tree.create(header.zxid, header.time_ms, path, data, acl, ttl_owner(ttl_ms), parent_cversion)
 
 
-def _delete(tree: Verbs, header: Header, reader: Reader) -> None:
+def _delete(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     tree.delete(header.zxid, _path(reader))
 
 
-def _set_data(tree: Verbs, header: Header, reader: Reader) -> None:
+def _set_data(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     path, data = _path(reader), reader.buffer()
     tree.set_data(header.zxid, header.time_ms, path, data, reader.int32())
 
 
-def _set_acl(tree: Verbs, header: Header, reader: Reader) -> None:
+def _set_acl(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     path, acl = _path(reader), _acl(reader)
     tree.set_acl(path, acl, reader.int32())
 
 
-def _check(tree: Verbs, header: Header, reader: Reader) -> None:
+def _check(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     _path(reader), reader.int32()
 
 
-def _error(tree: Verbs, header: Header, reader: Reader) -> None:
+def _error(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     tree.refuse(reader.int32())
 
 
-def _multi(tree: Verbs, header: Header, reader: Reader) -> None:
+def _multi(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     """Perform all operations of a multi, or none if one of them failed."""
     parts = reader.vector(lambda each: (each.int32(), each.buffer())) or ()
     failed = next((content for kind, content in parts if kind == ERROR), None)
@@ -164,11 +164,11 @@ def _multi(tree: Verbs, header: Header, reader: Reader) -> None:
         step(tree, header._replace(kind=kind), Reader(content or b""))
 
 
-def _create_session(tree: Verbs, header: Header, reader: Reader) -> None:
+def _create_session(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     tree.open_session(header.session_id, reader.int32())
 
 
-def _close_session(tree: Verbs, header: Header, reader: Reader) -> None:
+def _close_session(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     """The list of paths is absent before 3.6, or if it is disabled. A digest may follow in either case."""
     paths = None
     if reader.remaining and not _is_digest(reader):
@@ -176,7 +176,7 @@ def _close_session(tree: Verbs, header: Header, reader: Reader) -> None:
     tree.close_session(header.zxid, header.session_id, paths)
 
 
-_ELEMENTS: Final[dict[int, Callable[[Verbs, Header, Reader], None]]] = {
+_ELEMENTS: Final[dict[int, Callable[[TxnVisitor, Header, Reader], None]]] = {
     CREATE: _create,
     CREATE2: _create,
     CREATE_CONTAINER: _create_container,

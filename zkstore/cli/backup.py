@@ -16,8 +16,8 @@ from zkstore.cli.progress import progress_to_stderr
 from zkstore.cli.tls_flags import tls_context
 from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError
 from zkstore.exchange import backup
-from zkstore.exchange.atomic_files import draft
-from zkstore.exchange.backup import Written
+from zkstore.exchange.atomic_files import atomic_write
+from zkstore.exchange.backup import BackupSummary
 from zkstore.inspection.source import open_source
 
 _EPILOG: Final = """\
@@ -63,21 +63,21 @@ def main(arguments: list[str]) -> int:
             raise DirectoryUnusableError(
                 "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
             )
-        with draft(options.file) as file:
+        with atomic_write(options.file) as file:
             written = _write(options, file, progress)
     except (StorageError, ConfigError) as error:
-        terminal.complain(f"zkstore backup: {error}")
+        terminal.print_error(f"zkstore backup: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore backup: stopped; nothing was written")
+        terminal.print_error("zkstore backup: stopped; nothing was written")
         return 1
     report = _report(str(options.file), written)
-    terminal.say(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
+    terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
     _warn(written)
     return 0
 
 
-def _warn(written: Written) -> None:
+def _warn(written: BackupSummary) -> None:
     if written.committed_zxid < written.zxid:
         print(
             f"zkstore backup: what comes after {written.committed_zxid:#x} is not known to be committed: this"
@@ -87,7 +87,7 @@ def _warn(written: Written) -> None:
         )
 
 
-def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> Written:
+def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> BackupSummary:
     if not options.source.exists() and _ADDRESSES.fullmatch(str(options.source)):
         return _write_remote(options, file, progress)
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
@@ -97,14 +97,14 @@ def _write(options: argparse.Namespace, file: Any, progress: Callable[[str], Non
         return backup.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
 
 
-def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> Written:
+def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[str], None]) -> BackupSummary:
     from zkstore.cli import backup_remote  # Imports the client, which a backup of a directory does not need.
 
     if options.log_directory is not None:
         raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
     tls = tls_context(options)
     servers, with_history = str(options.source), options.history
-    job = backup_remote.Ordered(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
+    job = backup_remote.RemoteBackup(servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls)
     written, has_passwords = backup_remote.write(job, file, progress)
     terminal.clear_status()
     if not has_passwords and written.sessions:
@@ -118,7 +118,7 @@ def _write_remote(options: argparse.Namespace, file: Any, progress: Callable[[st
     return written
 
 
-def _report(out: str, written: Written) -> dict[str, Any]:
+def _report(out: str, written: BackupSummary) -> dict[str, Any]:
     return {
         "out": out,
         "zxid": f"{written.zxid:#x}",

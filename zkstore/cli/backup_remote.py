@@ -20,8 +20,8 @@ from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.client.history import HistoryFacts, Slice
 from zkstore.errors import ConfigError, DamageError, NoAuthError, RequestError, StorageError, ZkStoreError
 from zkstore.exchange import backup
-from zkstore.exchange.backup import Written
-from zkstore.inspection.facts import Reach, SourceFacts
+from zkstore.exchange.backup import BackupSummary
+from zkstore.inspection.facts import SourceInfo, ZxidRange
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.storage.facts import Epochs
@@ -57,7 +57,7 @@ class RemoteView:
 
 
 class RemoteSource:
-    """Presents a server's history as an `exchange.backup.BackupOrigin`. It must be used from a worker thread.
+    """Presents a server's history as an `exchange.backup.BackupSource`. It must be used from a worker thread.
 
     Attributes:
         info: the metadata that the server reports.
@@ -68,13 +68,13 @@ class RemoteSource:
         self._client = client
         self._history = history
         self.damage: list[DamageError] = []
-        self.info = SourceFacts(
+        self.info = SourceInfo(
             Path(name),
             "running server",
             store_id=history.store_id,
             ensemble_id=history.ensemble_id,
             epochs=Epochs(*history.epochs),
-            reach=[Reach(history.first_zxid, history.end_zxid)],
+            reach=[ZxidRange(history.first_zxid, history.end_zxid)],
             committed_zxid=history.end_zxid,  # A server only exposes txns that it has applied.
             first_time_ms=history.first_time_ms,
             last_time_ms=history.last_time_ms,
@@ -111,7 +111,7 @@ class RemoteSource:
         return None if segment is None else segments_.txns(segment)[max(zxid - segment.first_zxid, 0)].time_ms
 
 
-class Ordered:
+class RemoteBackup:
     """What to back up and how to connect. `auth` is passed to `client.connect`; `tls=None` means plain TCP."""
 
     def __init__(
@@ -130,7 +130,7 @@ class Ordered:
         self.auth = auth
 
 
-def write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
+def write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
     """Back up a running server. Also return whether it revealed the session passwords. Raises StorageError."""
     try:
         return trio.run(_write, job, file, progress)
@@ -149,7 +149,7 @@ def write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tupl
         raise StorageError(f"{job.servers}: {credentials.explain(error)}") from error
 
 
-async def _write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) -> tuple[Written, bool]:
+async def _write(job: RemoteBackup, file: BinaryIO, progress: Callable[[str], None]) -> tuple[BackupSummary, bool]:
     call_trouble.warn_if_nothing_listens(job.servers)
     client = connect(
         job.servers,
@@ -172,7 +172,7 @@ async def _write(job: Ordered, file: BinaryIO, progress: Callable[[str], None]) 
         with suppress(RequestError):  # Without the count, the progress report has no total.
             expected = await client.descendant_count("/") + 1
 
-        def in_thread() -> Written:
+        def in_thread() -> BackupSummary:
             return backup.write(
                 source, file, zxid=zxid, with_history=job.with_history, progress=progress, znodes_expected=expected
             )

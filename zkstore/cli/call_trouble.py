@@ -11,16 +11,16 @@ from zkstore.client.session import tls_trouble
 from zkstore.net import local_sockets
 
 
-def why(error: BaseException) -> str:
+def describe(error: BaseException) -> str:
     """Describe a connection error: the certificate problem for a TLS error, otherwise the system's message.
 
     Connecting to a host name fails with one error per address. Duplicates among them are dropped.
     """
-    if (trouble := tls_trouble.of(error)) is not None:
+    if (trouble := tls_trouble.explain(error)) is not None:
         return trouble
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
-        return "; ".join(dict.fromkeys(map(why, cause.exceptions)))
+        return "; ".join(dict.fromkeys(map(describe, cause.exceptions)))
     if isinstance(error, UnicodeError):
         return "this is not a valid host name"
     if isinstance(error, OSError) and error.errno is not None:
@@ -28,7 +28,7 @@ def why(error: BaseException) -> str:
     return str(error) or "the server closed the connection"
 
 
-def hint(tls: ssl.SSLContext | None) -> str:
+def tls_hint(tls: ssl.SSLContext | None) -> str:
     """Return a hint about --tls, for an unreadable reply. A TLS port does not identify itself to a plain client."""
     return " (if this port speaks TLS, add --tls)" if tls is None else ""
 
@@ -38,11 +38,11 @@ def warn_if_nothing_listens(servers: str) -> None:
 
     The command still retries until its timeout, because scripts often use a server right after starting it.
     """
-    if advice := nothing_listens(servers):
-        terminal.complain(f"zkstore: still trying {servers}{advice}")
+    if advice := no_listener_hint(servers):
+        terminal.print_error(f"zkstore: still trying {servers}{advice}")
 
 
-def nothing_listens(servers: str) -> str:
+def no_listener_hint(servers: str) -> str:
     """Return a hint to append to a message if all addresses are local and nothing listens on them, otherwise ""."""
     addresses = hosts.parse(servers).addresses
     if not all(host == "localhost" or local_sockets.is_loopback(host) for host, _ in addresses):

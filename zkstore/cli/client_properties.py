@@ -136,7 +136,7 @@ class _PropertyTable:
             return None
         text = self._lines[name].value
         try:
-            if not decoding.is_sound(text):
+            if not decoding.is_valid(text):
                 raise ValueError("it in UTF-8, which this file is not")
             parsed = parse(text)
             return parsed.value if isinstance(parsed, Adjusted) else parsed

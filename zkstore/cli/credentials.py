@@ -143,7 +143,7 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
         text = line.lstrip(" \t\ufeff")  # Concatenated files can have a byte-order mark on any line.
         if not text or text.startswith("#"):
             continue
-        if not decoding.is_sound(text) or "\0" in text:
+        if not decoding.is_valid(text) or "\0" in text:
             raise argparse.ArgumentTypeError(f"{name}, line {number}: this is not UTF-8; save the file as UTF-8 text")
         match = _LINE.fullmatch(text)
         if match is None:
@@ -155,4 +155,4 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
 def _warn_if_readable_by_others(file: BinaryIO, name: str) -> None:
     status = os.fstat(file.fileno())
     if stat.S_ISREG(status.st_mode) and status.st_mode & 0o044:
-        terminal.complain(f"warning: {name} can be read by other users; run chmod 600 on it")
+        terminal.print_error(f"warning: {name} can be read by other users; run chmod 600 on it")

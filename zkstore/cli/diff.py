@@ -24,11 +24,11 @@ from zkstore.client.restoring import subtrees
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.inspection import diff
 from zkstore.inspection.diff import Aspect, ZnodeDifference
-from zkstore.inspection.measuring import so_far
+from zkstore.inspection.measuring import progress_text
 from zkstore.inspection.source import open_source
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import ROOT, is_zookeepers
+from zkstore.model.paths import ROOT, is_reserved
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\
@@ -89,12 +89,12 @@ def main(arguments: list[str]) -> int:
             screen.finish()
             if problems := [str(error) for errors in damage for error in errors]:
                 for message in problems[:20]:
-                    terminal.complain(f"zkstore diff: damage: {message}")
+                    terminal.print_error(f"zkstore diff: damage: {message}")
                 return 2
             return 1 if is_different else 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
         screen.finish()
-        terminal.complain(f"zkstore diff: {credentials.explain(error)}")
+        terminal.print_error(f"zkstore diff: {credentials.explain(error)}")
         return 2
 
 
@@ -152,7 +152,7 @@ async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> 
     call_trouble.warn_if_nothing_listens(servers)
     async with connect(servers, auth=options.auth, dial=dialler(options)) as client:
         await client.sync()
-        znodes = subtrees.read(client, path.decode(), with_zookeepers=options.all or is_zookeepers(path))
+        znodes = subtrees.read(client, path.decode(), with_zookeepers=options.all or is_reserved(path))
         rows = sorted([(each.encode(), record) async for each, record in znodes])
         return rows, await subtrees.sees_all_digests(client)
 
@@ -161,7 +161,7 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
     """Print all differences, and return whether there were any."""
     counts = dict.fromkeys(_SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
-    is_own = is_zookeepers(path)
+    is_own = is_reserved(path)
     for each in diff.differences(
         _counted(before, progress),
         after.slices,
@@ -170,7 +170,7 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         has_kinds=before.has_kinds and after.has_kinds,
         has_digests=before.has_digests and after.has_digests,
     ):
-        if not is_own and not options.all and is_zookeepers(each.path):
+        if not is_own and not options.all and is_reserved(each.path):
             continue
         word = "added" if each.before is None else "removed" if each.after is None else "changed"
         counts[word] += 1
@@ -193,7 +193,7 @@ def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
     count = 0
     for rows in side.slices:
         count += len(rows)
-        progress(f"{so_far(count, side.znodes)} znodes compared")
+        progress(f"{progress_text(count, side.znodes)} znodes compared")
         yield rows
 
 

@@ -36,19 +36,19 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--digest-algorithm", metavar="NAME", help="SHA1 (default), SHA-256, SHA3-256 and others")
     parser.add_argument("--config", type=Path, metavar="FILE", help="the server's zoo.cfg, to take the algorithm from")
     options = parser.parse(arguments)
-    if not options.user or ":" in options.user or not decoding.is_sound(options.user):
+    if not options.user or ":" in options.user or not decoding.is_valid(options.user):
         parser.error("USER is a name without a colon; type the password when asked, or pipe it in")
     try:
         algorithm = _algorithm(options.config, options.digest_algorithm)
         password = _prompt_password(options.user) if sys.stdin.isatty() else _read_password()
         if not password:
             raise ZkStoreError("the password is empty; type one on a terminal, or pipe one in")
-        if not decoding.is_sound(password):
+        if not decoding.is_valid(password):
             raise ZkStoreError("the password is not UTF-8 text")
     except ZkStoreError as error:
-        terminal.complain(f"zkstore digest: {error}")
+        terminal.print_error(f"zkstore digest: {error}")
         return 1
-    terminal.say(digest_id(f"{options.user}:{password}".encode(), algorithm))
+    terminal.print_text(digest_id(f"{options.user}:{password}".encode(), algorithm))
     return 0
 
 

@@ -9,14 +9,14 @@ from typing import Final
 import trio
 
 from zkstore.cli import call_trouble, credentials, parsing, terminal, tls_flags
-from zkstore.cli.forget import who
-from zkstore.cli.forget_remote import demand_super, make_parent
+from zkstore.cli.forget import local_user
+from zkstore.cli.forget_remote import make_parent, require_super
 from zkstore.cli.parsing import Parser
 from zkstore.cli.tls_flags import tls_context
 from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.errors import ClientError, InvalidAclError, NodeExistsError, NoNodeError, ZkStoreError
 from zkstore.model import downgrade_order
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeOrder
+from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_orders import SUPER_ACL
 
 _EPILOG: Final = """\
@@ -50,14 +50,14 @@ def main(arguments: list[str]) -> int:
         wait_s = None if options.cancel else options.timeout / 1000
         outcome, hindrances = trio.run(_run, options.servers, options.auth, tls, wait_s)
     except (ZkStoreError, OSError) as error:
-        terminal.complain(f"zkstore downgrade: {error}")
+        terminal.print_error(f"zkstore downgrade: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore downgrade: stopped; run it with --cancel to withdraw the request")
+        terminal.print_error("zkstore downgrade: stopped; run it with --cancel to withdraw the request")
         return 1
     for obstacle in hindrances:
-        terminal.complain(f"zkstore downgrade: {obstacle}")
-    terminal.say(outcome)
+        terminal.print_error(f"zkstore downgrade: {obstacle}")
+    terminal.print_text(outcome)
     return 1 if hindrances else 0
 
 
@@ -68,7 +68,7 @@ async def _run(
     dial = dial_tcp if tls is None else dial_tls(tls)
     call_trouble.warn_if_nothing_listens(servers)
     async with connect(servers, auth=list(auth), dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
-        await demand_super(client, "downgrade the ensemble")
+        await require_super(client, "downgrade the ensemble")
         return await _cancel(client) if wait_s is None else await _request(client, wait_s)
 
 
@@ -76,7 +76,7 @@ async def _request(client: Client, wait_s: float) -> tuple[str, tuple[str, ...]]
     """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw the request."""
     try:
         await make_parent(client, DOWNGRADE.decode())
-        await client.create(ORDER.decode(), downgrade_order.encode(DowngradeOrder(who())), acl=SUPER_ACL)
+        await client.create(ORDER.decode(), downgrade_order.encode(DowngradeRequest(local_user())), acl=SUPER_ACL)
     except NodeExistsError:
         pass  # This command, or an earlier one that did not wait, has already made the request.
     except InvalidAclError:

@@ -20,7 +20,7 @@ from zkstore.cli import call_trouble
 from zkstore.client.hosts import Address
 from zkstore.model import zxid as zxids
 from zkstore.quick import ExtensionState
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 NOT_SERVING: Final = "not serving: it has no leader, or its disk takes no writes; its log says which"
 
@@ -131,7 +131,7 @@ async def _query_server(
     except trio.TooSlowError:
         return SurveyedServer(str(address), f"{_NO_RESPONSE} within {timeout_s:g} s")
     except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError: an invalid host name.
-        return SurveyedServer(str(address), call_trouble.why(error))
+        return SurveyedServer(str(address), call_trouble.describe(error))
     if http is not None:
         with trio.move_on_after(timeout_s), suppress(OSError, trio.BrokenResourceError, ValueError, LookupError):
             for word in [word for word in _WORDS if _NOT_LISTED in words[word]]:
@@ -150,7 +150,7 @@ def _as_word(word: str, fields: Mapping[str, Any]) -> str:
 
 async def _send_command(address: Address, tls: ssl.SSLContext | None, word: str) -> str:
     """Send one command on a new connection, and read until the server closes it. Raises OSError."""
-    stream: trio.abc.Stream = await trio.open_tcp_stream(numbered(address.host), address.port)
+    stream: trio.abc.Stream = await trio.open_tcp_stream(with_numeric_zone(address.host), address.port)
     if tls is not None:
         stream = trio.SSLStream(stream, tls, server_hostname=address.host, https_compatible=True)
     answer = bytearray()

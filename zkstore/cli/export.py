@@ -16,7 +16,7 @@ from zkstore.cli.terminal import counted
 from zkstore.errors import StorageError
 from zkstore.exchange import jsonlines
 from zkstore.exchange.apache import snapshot_writer
-from zkstore.exchange.content import Content
+from zkstore.exchange.content import TreeContent
 from zkstore.inspection.source import Source, open_source
 from zkstore.storage.facts import Epochs
 
@@ -53,18 +53,18 @@ def main(arguments: list[str]) -> int:
             else:
                 report = _write_lines(options, source, view, progress)
     except StorageError as error:
-        terminal.complain(f"zkstore export: {error}")
+        terminal.print_error(f"zkstore export: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore export: stopped; nothing was written")
+        terminal.print_error("zkstore export: stopped; nothing was written")
         return 1
     if report:
-        terminal.say(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
+        terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
     return 0
 
 
 def _write_apache(
-    options: argparse.Namespace, source: Source, content: Content, progress: Callable[[str], None]
+    options: argparse.Namespace, source: Source, content: TreeContent, progress: Callable[[str], None]
 ) -> dict[str, Any]:
     written = snapshot_writer.write(content, _epochs(source), options.out, progress)
     notes = []
@@ -99,7 +99,7 @@ def _write_apache(
 
 
 def _write_lines(
-    options: argparse.Namespace, source: Source, content: Content, progress: Callable[[str], None]
+    options: argparse.Namespace, source: Source, content: TreeContent, progress: Callable[[str], None]
 ) -> dict[str, Any]:
     """Export as JSON lines and return the report, which is empty if the lines go to stdout."""
     if str(options.out) == "-":

@@ -15,9 +15,9 @@ from zkstore.cli.parsing import Parser
 from zkstore.cli.tls_flags import tls_context
 from zkstore.errors import BadArgumentsError, ConfigError, ZkStoreError
 from zkstore.model import paths
-from zkstore.model.forget_orders import ForgetOrder, ForgetReport
-from zkstore.model.forgetting import Wanted
-from zkstore.model.paths import is_zookeepers
+from zkstore.model.forget_orders import ForgetReport, ForgetRequest
+from zkstore.model.forgetting import ForgetTarget
+from zkstore.model.paths import is_reserved
 from zkstore.storage.forgetting import forget_offline
 
 _EPILOG: Final = """\
@@ -58,7 +58,7 @@ def main(arguments: list[str]) -> int:
         path = _path(options.path)
         result = _offline(options, path) if options.data_dir is not None else _online(options, path)
     except (ZkStoreError, OSError) as error:
-        terminal.complain(f"zkstore forget: {error}")
+        terminal.print_error(f"zkstore forget: {error}")
         return 1
     except KeyboardInterrupt:
         rest = (
@@ -66,13 +66,13 @@ def main(arguments: list[str]) -> int:
             if options.data_dir is None
             else "run the command once more: some files may still have the old data, and do not fit the others"
         )
-        terminal.complain(f"zkstore forget: stopped; {rest}")
+        terminal.print_error(f"zkstore forget: stopped; {rest}")
         return 1
     if options.json:
-        terminal.say_value(_value(options.path, result), indent=2)
+        terminal.print_json(_value(options.path, result), indent=2)
     else:
         for line in _lines(options, result):
-            terminal.say(line)
+            terminal.print_text(line)
     return 1 if result.missing or not any(report.was_there for report in result.reports.values()) else 0
 
 
@@ -82,7 +82,7 @@ def _path(text: str) -> bytes:
         paths.check(path)
     except BadArgumentsError:
         raise ConfigError(f"{text!r} is not a znode path; a path begins with a slash and ends with a name") from None
-    if is_zookeepers(path):
+    if is_reserved(path):
         raise ConfigError(
             f"{text}: the history of ZooKeeper's own znodes cannot be erased, because other data depends on it"
         )
@@ -94,7 +94,7 @@ def _offline(options: argparse.Namespace, path: bytes) -> ForgetResult:
         raise ConfigError("--data-dir needs no --auth, only the right to write the directory's files")
     if not options.data_dir.is_dir():
         raise ConfigError(f"there is no directory {options.data_dir}")
-    order = ForgetOrder(Wanted(path, options.recursive), who(), time.time_ns() // 1_000_000)
+    order = ForgetRequest(ForgetTarget(path, options.recursive), local_user(), time.time_ns() // 1_000_000)
     done = forget_offline(options.data_dir, options.log_directory, order)
     return ForgetResult({0: ForgetReport(done.versions, done.was_there, tuple(done.still_there), tuple(done.copies))})
 
@@ -103,12 +103,12 @@ def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
     from zkstore.cli import forget_remote  # Imports the client, which --data-dir does not need.
 
     tls = tls_context(options)
-    wanted = Wanted(path, options.recursive)
+    wanted = ForgetTarget(path, options.recursive)
     servers = options.server or "localhost:2181"
-    return ForgetResult(*forget_remote.forget(servers, options.auth, tls, wanted, who(), options.timeout / 1000))
+    return ForgetResult(*forget_remote.forget(servers, options.auth, tls, wanted, local_user(), options.timeout / 1000))
 
 
-def who() -> str:
+def local_user() -> str:
     """Return the local user and host name, which are recorded as the author of a request."""
     try:
         user = getpass.getuser()

@@ -14,7 +14,7 @@ from zkstore.client import Client, connect, dial_tcp, dial_tls, hosts
 from zkstore.errors import ClientError, InvalidAclError, NoAuthError, NodeExistsError, UnimplementedError
 from zkstore.model import forget_orders
 from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetReport
-from zkstore.model.forgetting import SCRATCH_BYTES, Wanted
+from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget
 from zkstore.zab import membership
 
 _POLL_INTERVAL_S: Final = 0.2
@@ -23,14 +23,24 @@ _CONFIG: Final = "/zookeeper/config"
 
 
 def forget(
-    servers: str, auth: Iterable[tuple[str, bytes]], tls: ssl.SSLContext | None, wanted: Wanted, who: str, wait_s: float
+    servers: str,
+    auth: Iterable[tuple[str, bytes]],
+    tls: ssl.SSLContext | None,
+    wanted: ForgetTarget,
+    who: str,
+    wait_s: float,
 ) -> tuple[dict[int, ForgetReport], list[int]]:
     """Return the reports by server id, and the servers that did not report within `wait_s`. Raises ZkStoreError."""
     return trio.run(_forget, servers, list(auth), tls, wanted, who, wait_s)
 
 
 async def _forget(
-    servers: str, auth: list[tuple[str, bytes]], tls: ssl.SSLContext | None, wanted: Wanted, who: str, wait_s: float
+    servers: str,
+    auth: list[tuple[str, bytes]],
+    tls: ssl.SSLContext | None,
+    wanted: ForgetTarget,
+    who: str,
+    wait_s: float,
 ) -> tuple[dict[int, ForgetReport], list[int]]:
     named = hosts.parse(servers)
     if named.chroot:
@@ -40,7 +50,7 @@ async def _forget(
     dial = dial_tcp if tls is None else dial_tls(tls)
     call_trouble.warn_if_nothing_listens(addresses)
     async with connect(addresses, auth=auth, dial=dial, connect_timeout_ms=_CONNECT_TIMEOUT_MS) as client:
-        await demand_super(client, "erase data from history")
+        await require_super(client, "erase data from history")
         name = secrets.token_hex(8)
         await _request(client, name, wanted, who)
         config, _ = await client.get(_CONFIG)
@@ -55,7 +65,7 @@ async def _forget(
         return reports, sorted(members - reports.keys())
 
 
-async def demand_super(client: Client, what: str) -> None:
+async def require_super(client: Client, what: str) -> None:
     """Raise ClientError unless the client is the user super. `what` names the operation for the message."""
     try:
         identities = await client.who_am_i()
@@ -79,7 +89,7 @@ async def make_parent(client: Client, path: str) -> None:
             await client.set_acl(path, SUPER_ACL)
 
 
-async def _request(client: Client, name: str, wanted: Wanted, who: str) -> None:
+async def _request(client: Client, name: str, wanted: ForgetTarget, who: str) -> None:
     """Write the request, in one transaction with the random scratch data that belongs to it."""
     path, scratch = forget_orders.path_of(name).decode(), forget_orders.scratch_of(name).decode()
     try:

@@ -27,7 +27,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore import system
 
-BY_SIGNAL: Final = 128
+SIGNAL_STATUS_BASE: Final = 128
 """Shells report a process that was killed by a signal with this status plus the signal's number."""
 
 _CANNOT_RUN, _NOT_FOUND = 126, 127  # the statuses that shells use
@@ -39,7 +39,7 @@ _CLEANUP_TIMEOUT_S: Final = 10.0
 """How long the children of a signalled command get to clean up, provided that the lock is still held."""
 
 
-class CommandEnd(NamedTuple):
+class CommandOutcome(NamedTuple):
     """The outcome of the user's command.
 
     Attributes:
@@ -52,7 +52,7 @@ class CommandEnd(NamedTuple):
     start_error: str = ""
 
 
-class Guardian:
+class Supervisor:
     """The parent's handle on the supervisor process. It forks, so create it before starting any thread.
 
     `signal_mask` is the set of signals that are blocked in the command.
@@ -83,10 +83,10 @@ class Guardian:
         """Forward a signal to the command. If it already has the signal, the supervisor only records the fact."""
         _send(self._socket, "signal", 0 if already_delivered else number)
 
-    def wait(self) -> CommandEnd | None:
+    def wait(self) -> CommandOutcome | None:
         """Wait for the command to exit. If the supervisor dies, kill the command and return None."""
         with suppress(OSError, ValueError), self._socket.makefile("rb") as lines:
-            return CommandEnd(*json.loads(lines.readline())[1])
+            return CommandOutcome(*json.loads(lines.readline())[1])
         descendants = _Descendants()
         while descendants.signal(signal.SIGKILL):
             time.sleep(_POLL_INTERVAL_S)
@@ -151,7 +151,11 @@ class _SupervisorLoop:
                 self._poll(_IDLE_POLL_INTERVAL_S)
         except OSError as error:
             status = _NOT_FOUND if isinstance(error, FileNotFoundError) else _CANNOT_RUN
-            _send(self._peer, "end", CommandEnd(status, start_error=f"cannot run {self._command[0]}: {error.strerror}"))
+            _send(
+                self._peer,
+                "end",
+                CommandOutcome(status, start_error=f"cannot run {self._command[0]}: {error.strerror}"),
+            )
         if self._process is not None:
             _send(self._peer, "end", self._watch(self._process))
 
@@ -169,7 +173,7 @@ class _SupervisorLoop:
         )
         os.setsid()
 
-    def _watch(self, process: subprocess.Popen[bytes]) -> CommandEnd:
+    def _watch(self, process: subprocess.Popen[bytes]) -> CommandOutcome:
         while process.returncode is None and system.clock_s() < self._deadline_s:
             self._poll(min(self._deadline_s - system.clock_s(), _IDLE_POLL_INTERVAL_S))
         was_ended = process.returncode is None
@@ -177,7 +181,7 @@ class _SupervisorLoop:
         if was_ended or self._was_signalled or process.returncode < 0:
             self._terminate_all(process)
         status = process.returncode
-        return CommandEnd(BY_SIGNAL - status if status < 0 else status, was_ended)
+        return CommandOutcome(SIGNAL_STATUS_BASE - status if status < 0 else status, was_ended)
 
     def _terminate_all(self, process: subprocess.Popen[bytes]) -> None:
         def send(number: int) -> bool:

@@ -11,21 +11,21 @@ from typing import Any, Final
 
 from zkstore.cli import terminal
 from zkstore.cli.parsing import Parser, positive
-from zkstore.cli.progress import LANDING, progress_to_stderr
+from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.terminal import counted
 from zkstore.configuration import settings, sources
 from zkstore.configuration.setting_values import directory
 from zkstore.errors import ConfigError, StorageError
 from zkstore.exchange import jsonlines_reader, new_directory, packed
 from zkstore.exchange.apache import importing, layout, snappy, snapshot_reader
-from zkstore.exchange.apache.importing import Imported
-from zkstore.exchange.new_directory import Landed
+from zkstore.exchange.apache.importing import ImportResult
+from zkstore.exchange.new_directory import NewDirectory
 from zkstore.inspection import source_kind
 from zkstore.inspection.backup_file import MAGIC
 from zkstore.model.escaping import quoted
-from zkstore.model.integers import long_of
-from zkstore.storage.durable_files import refuse_lost_link, translated
-from zkstore.storage.image import collector_paused
+from zkstore.model.integers import parse_long
+from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
+from zkstore.storage.image import gc_paused
 
 _EPILOG: Final = """\
 SOURCE is one of these, and is never changed:
@@ -53,7 +53,7 @@ examples:
   ssh zk1 zkstore export --format jsonl /var/lib/zkstore - | zkstore import - /var/lib/zkstore
 """
 
-_STEPS: Final = {"KiB read": 4.5, **LANDING}
+_STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
 
 
 def main(arguments: list[str]) -> int:
@@ -75,12 +75,12 @@ def main(arguments: list[str]) -> int:
         else:
             report = _import_apache(options, progress)
     except StorageError as error:
-        terminal.complain(f"zkstore import: {error}")
+        terminal.print_error(f"zkstore import: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore import: stopped; nothing was written")
+        terminal.print_error("zkstore import: stopped; nothing was written")
         return 1
-    terminal.say(json.dumps(report, indent=2) if options.json else _as_text(report, start), is_json=options.json)
+    terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report, start), is_json=options.json)
     return 0
 
 
@@ -121,10 +121,10 @@ def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) 
             where=options.source,
             advice="Take the digest out of the first line",
         )
-    new_directory.refuse_unless_empty(options.directory)
+    new_directory.require_empty(options.directory)
     lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
-    with collector_paused():
-        landed = new_directory.land(
+    with gc_paused():
+        landed = new_directory.create_data_directory(
             options.directory,
             sorted(lines.records.items()),
             lines.sessions,
@@ -137,7 +137,7 @@ def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) 
     return {**_result_fields(options, landed), "from": [options.source.name], "notes": [], "left_out": []}
 
 
-def _result_fields(options: argparse.Namespace, landed: Landed) -> dict[str, Any]:
+def _result_fields(options: argparse.Namespace, landed: NewDirectory) -> dict[str, Any]:
     return {
         "directory": str(options.directory),
         "znodes": landed.znodes,
@@ -147,7 +147,7 @@ def _result_fields(options: argparse.Namespace, landed: Landed) -> dict[str, Any
     }
 
 
-def _origin(imported: Imported) -> dict[str, Any]:
+def _origin(imported: ImportResult) -> dict[str, Any]:
     recovery = imported.recovery
     files = [] if recovery.snapshot is None else [recovery.snapshot]
     notes = list(recovery.notes)
@@ -185,7 +185,7 @@ def _source(text: str) -> Path:
 
 def _zxid(text: str) -> int:
     try:
-        value = long_of(text)
+        value = parse_long(text)
     except ValueError:
         value = -1
     if value < 0:
@@ -237,7 +237,7 @@ def is_configuration(path: Path) -> bool:
 
     Raises StorageError if it does not exist, or if it is a kind of file that users often name here by mistake.
     """
-    refuse_lost_link(path)
+    reject_dangling_link(path)
     if not path.exists():
         raise StorageError(
             "there is no such file or directory",
@@ -250,7 +250,7 @@ def is_configuration(path: Path) -> bool:
         with packed.opened(path) as content:
             head = content.peek()[:_HEAD_BYTES]
     except OSError as error:
-        raise translated(error, path) from error
+        raise to_storage_error(error, path) from error
     if is_lone_snapshot(path):
         return False
     _reject_other_formats(path, head)
@@ -264,7 +264,7 @@ def is_lone_snapshot(path: Path) -> bool:
 
     A snapshot inside its server's directory does not count, because txn logs continue after it.
     """
-    if not path.is_file() or not layout.lies_by_itself(path):
+    if not path.is_file() or not layout.is_lone_snapshot(path):
         return False
     with packed.opened(path) as content:
         return content.peek().startswith((_SNAPSHOT, snappy.MAGIC))

@@ -37,7 +37,7 @@ def main(arguments: list[str]) -> int:
             else _of_directory(options.data_dir, options.token)
         )
     except ZkStoreError as error:
-        terminal.complain(f"zkstore link: {error}")
+        terminal.print_error(f"zkstore link: {error}")
         return 1
     return 0
 

@@ -53,7 +53,7 @@ _HOST: Final = "127.0.0.1"
 _STOP_TIMEOUT_S: Final = 20.0
 _LINE_BYTES_MAX: Final = 1 << 20
 
-OF_ONE_SERVER: Final = frozenset(
+PER_SERVER_SETTINGS: Final = frozenset(
     {
         "my_id",
         "admin_port",
@@ -75,7 +75,7 @@ _CONTAINER_VARIABLES: Final = (
 )
 _NOT_INHERITED: Final = (
     *_CONTAINER_VARIABLES,
-    *(PREFIX + setting.upper() for setting in OF_ONE_SERVER | {"data_dir", "client_port"}),
+    *(PREFIX + setting.upper() for setting in PER_SERVER_SETTINGS | {"data_dir", "client_port"}),
     "NOTIFY_SOCKET",
 )
 
@@ -233,7 +233,7 @@ def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
 # --- the processes --------------------------------------------------------------------------------
 
 
-def inherited(environ: Mapping[str, str]) -> dict[str, str]:
+def inherited_environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the environment for the servers, without the variables that apply to a single server."""
     return {name: value for name, value in environ.items() if not name.startswith(_NOT_INHERITED)}
 
@@ -246,7 +246,7 @@ class LocalEnsemble:
     ) -> None:
         self._servers = servers
         self._flags: list[str] = []
-        self._environ = inherited(os.environ)
+        self._environ = inherited_environment(os.environ)
         self._share_secret(servers[0].directory.parent)
         for name, value in flags.items():
             if settings.BY_NAME[name].secret:  # Every user of the machine can read command lines.
@@ -309,7 +309,7 @@ class LocalEnsemble:
         number = server.member.server_id
         async with trio.open_nursery() as reading:
             reading.start_soon(_each_line, process.stdout, lambda line: self._on_ready(number, line))
-            reading.start_soon(_each_line, process.stderr, lambda line: pass_on(number, line, self._is_stopping))
+            reading.start_soon(_each_line, process.stderr, lambda line: relay_log_line(number, line, self._is_stopping))
         code = await process.wait()
         self._serving.discard(number)
         if not self._is_stopping:
@@ -374,7 +374,7 @@ async def _each_line(stream: trio.abc.ReceiveStream, take: Callable[[str], None]
         take(rest.decode("utf-8", "replace"))
 
 
-def pass_on(number: int, line: str, is_stopping: bool = False) -> None:
+def relay_log_line(number: int, line: str, is_stopping: bool = False) -> None:
     """Log one line of a server's JSON log in this process, prefixed with the server's id."""
     try:
         record = json.loads(line)

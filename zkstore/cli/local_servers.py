@@ -16,7 +16,7 @@ from zkstore.server.addresses_file import ServerAddresses
 _WILDCARDS: Final = ("0.0.0.0", "::")
 
 
-class ServerHere(NamedTuple):
+class RunningServer(NamedTuple):
     """A server found on this machine. `listeners` holds (host, port) pairs; `link` is "" without an HTTP port."""
 
     data_dir: Path
@@ -37,7 +37,7 @@ class ServerHere(NamedTuple):
         return host, port
 
 
-def running() -> list[ServerHere]:
+def running() -> list[RunningServer]:
     """Find the processes that listen in this network namespace and have a data directory's lock file open."""
     listening = {each.name: (each.host, each.port) for each in local_sockets.tcp_sockets() if each.is_listening}
     servers = []
@@ -54,13 +54,13 @@ def running() -> list[ServerHere]:
                     link = owner_token.read(seen_from_here / owner_token.LINK_FILE, user=user)
                 addresses = owner_token.read(seen_from_here / addresses_file.NAME, user=user)
             if token:
-                servers.append(ServerHere(data_dir, listeners, token, link, addresses_file.parse(addresses)))
+                servers.append(RunningServer(data_dir, listeners, token, link, addresses_file.parse(addresses)))
     return sorted(servers, key=lambda server: server.data_dir)
 
 
-def by_ensemble(servers: Iterable[ServerHere]) -> list[list[ServerHere]]:
+def by_ensemble(servers: Iterable[RunningServer]) -> list[list[RunningServer]]:
     """Group the servers that have a member in common. A standalone server forms its own group."""
-    groups: list[list[ServerHere]] = []
+    groups: list[list[RunningServer]] = []
     for server in servers:
         known = server.addresses.members
         same = [group for group in groups if any(known & other.addresses.members for other in group)]

@@ -17,9 +17,9 @@ from typing import Final
 from zkstore import system
 from zkstore.cli import credentials, parsing, terminal, tls_flags
 from zkstore.cli.call_trouble import warn_if_nothing_listens
-from zkstore.cli.guardian import BY_SIGNAL, CommandEnd, Guardian
+from zkstore.cli.guardian import SIGNAL_STATUS_BASE, CommandOutcome, Supervisor
 from zkstore.cli.parsing import Parser
-from zkstore.cli.shell.program import add_server_arguments, as_given, identities_of
+from zkstore.cli.shell.program import add_server_arguments, decode_argument, identities_of
 from zkstore.client import Client, Held, Lock, connect
 from zkstore.client.session.deadline import MARGIN
 from zkstore.errors import LockLostError, LockTimeoutError, ZkStoreError
@@ -49,7 +49,7 @@ command's input, output and signals.
 If the lock is lost, or zkstore lock is killed or stopped for too long, COMMAND and its children get SIGTERM.
 SIGKILL follows after 1/{1 / _GRACE_FRACTION:.0f} of -timeout, before the session can expire.
 
-The exit status is COMMAND's, or {BY_SIGNAL} plus the signal that ended it. Otherwise:
+The exit status is COMMAND's, or {SIGNAL_STATUS_BASE} plus the signal that ended it. Otherwise:
   {_BUSY}   the lock was taken, and COMMAND did not run
   {_LOST}  the lock was lost while COMMAND ran
   {_FAILED}  no server answered, or it refused
@@ -87,7 +87,7 @@ def main(arguments: list[str]) -> int:
     warn_if_nothing_listens(options.server)
     # One thread waits for these signals. A signal that the caller ignores, as nohup does, stays ignored in the command.
     signals = {each for each in _FORWARDED_SIGNALS if signal.getsignal(each) != signal.SIG_IGN}
-    supervisor = Guardian(command, signal.pthread_sigmask(signal.SIG_BLOCK, signals))
+    supervisor = Supervisor(command, signal.pthread_sigmask(signal.SIG_BLOCK, signals))
     run = _LockedRun(client, lock, supervisor, options)
     try:
         status = asyncio.run(run.run(signals))
@@ -96,7 +96,7 @@ def main(arguments: list[str]) -> int:
         return _FAILED
     finally:
         supervisor.close()
-    if run.saw_ctrl_c and status == BY_SIGNAL + signal.SIGINT:
+    if run.saw_ctrl_c and status == SIGNAL_STATUS_BASE + signal.SIGINT:
         # A shell aborts its script or loop only if the command died from SIGINT, so die the same way.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
@@ -105,12 +105,12 @@ def main(arguments: list[str]) -> int:
 
 
 def _complain(text: object) -> None:
-    terminal.complain(f"zkstore lock: {text}")
+    terminal.print_error(f"zkstore lock: {text}")
 
 
 def _lock_of(client: Client, options: argparse.Namespace, command: list[str]) -> Lock:
-    path = as_given(options.path)
-    name = as_given(options.name or f"{command[0]} on {socket.gethostname()}, pid {os.getpid()}")
+    path = decode_argument(options.path)
+    name = decode_argument(options.name or f"{command[0]} on {socket.gethostname()}, pid {os.getpid()}")
     if options.holders > 1:
         return client.semaphore(path, options.holders, name=name, cleanup=options.cleanup)
     return (client.read_lock if options.shared else client.lock)(path, name=name, cleanup=options.cleanup)
@@ -119,7 +119,7 @@ def _lock_of(client: Client, options: argparse.Namespace, command: list[str]) ->
 class _LockedRun:
     """Acquires the lock and runs the command once."""
 
-    def __init__(self, client: Client, lock: Lock, supervisor: Guardian, options: argparse.Namespace) -> None:
+    def __init__(self, client: Client, lock: Lock, supervisor: Supervisor, options: argparse.Namespace) -> None:
         self.saw_ctrl_c = False
         self._client = client
         self._lock = lock
@@ -151,7 +151,7 @@ class _LockedRun:
         try:
             return await self._connect_and_run()
         except asyncio.CancelledError:
-            return BY_SIGNAL + self._interruption
+            return SIGNAL_STATUS_BASE + self._interruption
 
     async def _connect_and_run(self) -> int:
         began_s = system.clock_s()
@@ -180,7 +180,7 @@ class _LockedRun:
             return _LOST
         return end.status
 
-    async def _run_command(self, held: Held) -> CommandEnd | None:
+    async def _run_command(self, held: Held) -> CommandOutcome | None:
         timeout_s = self._client.timeout_ms / 1000
 
         def deadline_s() -> float:

@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import Final
 
 from zkstore.cli import terminal
-from zkstore.server.first_process import heed_signals
+from zkstore.server.first_process import install_sigterm_handler
 from zkstore.version import VERSION
 
 _BY_TASK: Final = {
@@ -146,7 +146,7 @@ def _run(name: str, arguments: list[str]) -> int:
             advice = "the command comes first, then its options: zkstore COMMAND [ARGUMENTS]"
         print(f"zkstore: unknown command {name!r}; {advice}", file=sys.stderr)
         return 2
-    heed_signals()
+    install_sigterm_handler()
     gc.disable()  # Imports dominate a short command's run time, and garbage collection would add a tenth to them.
     command = import_module(COMMANDS[name][0])
     gc.freeze()  # The imported objects live until exit. A server runs one collection before it serves.

@@ -24,7 +24,7 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.listeners import listen
-from zkstore.server.member.leader_search import ALONE
+from zkstore.server.member.leader_search import STANDALONE_ADVICE
 from zkstore.storage import directory, former_history
 from zkstore.storage.lock import holder_of
 from zkstore.wire import versions
@@ -173,12 +173,12 @@ def _from_file(path: Path) -> list[str]:
     if lines is None and (named := server_lines.named_file(given)) is not None:
         lines = server_lines.from_file(named)
     if lines is None:
-        raise ConfigError(f"{path}: no server.N line names a server. {ALONE}")
+        raise ConfigError(f"{path}: no server.N line names a server. {STANDALONE_ADVICE}")
     members = server_lines.read(lines).members
     voters = [member for member in members if member.is_voter]
     if len(voters) == 1 and _is_standalone_enabled(given):
         raise ConfigError(
-            f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {ALONE}"
+            f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {STANDALONE_ADVICE}"
         )
     values = [(setting.field, each.value) for each in given if (setting := settings.find(_key(each))) is not None]
     values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client] + values

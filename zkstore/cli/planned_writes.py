@@ -53,7 +53,7 @@ def add_advance_max(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def complain(command: str, error: Exception) -> None:
+def print_failure(command: str, error: Exception) -> None:
     """Print an error, followed by its notes on how far the command got."""
     for message in (f"zkstore {command}: {credentials.explain(error)}", *getattr(error, "__notes__", ())):
-        terminal.complain(message)
+        terminal.print_error(message)

@@ -22,7 +22,7 @@ _TERMINAL_PAUSE_SHARE: Final = 0.2
 _SHARE_FOR_ESTIMATE: Final = 0.02
 _DONE_OF_TOTAL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")
 
-LANDING: Final = {"znodes written": 2.0, "reading back": 1.0, "trying a start": 1.0}
+NEW_DIRECTORY_STEPS: Final = {"znodes written": 2.0, "reading back": 1.0, "trying a start": 1.0}
 """The steps of creating a data directory, with their relative durations."""
 
 

@@ -12,8 +12,8 @@ import trio
 
 from zkstore.cli import call_trouble, credentials, terminal, tls_flags
 from zkstore.cli.parsing import Parser
-from zkstore.cli.planned_writes import add_advance_max, complain, step_text, step_value
-from zkstore.cli.progress import LANDING, progress_to_stderr
+from zkstore.cli.planned_writes import add_advance_max, print_failure, step_text, step_value
+from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.tls_flags import dialler
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
@@ -67,7 +67,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--subtree PATH and --to HOST:PORT go together")
     if options.to is None and (options.dry_run or options.overwrite or options.target is not None):
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
-    progress = progress_to_stderr("zkstore restore", LANDING)
+    progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
             zxid = source.resolve_or_newest(options.at)
@@ -75,12 +75,12 @@ def main(arguments: list[str]) -> int:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        complain("restore", error)
+        print_failure("restore", error)
         return 1
     except KeyboardInterrupt:
         writes = options.to is not None and not options.dry_run
         rest = "; the writes made so far stay. Run the same command again to finish"
-        terminal.complain(f"zkstore restore: stopped{rest if writes else ''}")
+        terminal.print_error(f"zkstore restore: stopped{rest if writes else ''}")
         return 1
 
 
@@ -96,9 +96,9 @@ def _into_directory(
         "digest": f"{landed.digest:016x}",
     }
     if options.json:
-        terminal.say_value(report, indent=2, is_ascii=True)
+        terminal.print_json(report, indent=2, is_ascii=True)
     else:
-        terminal.say(
+        terminal.print_text(
             f"restored into {options.directory}: {landed.znodes:,} znodes, {landed.sessions:,} sessions,"
             f" as of zxid {landed.zxid:#x}\nstart it with: zkstore serve --data-dir {quote(str(options.directory))}"
         )
@@ -108,30 +108,32 @@ def _into_directory(
 def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]) -> int:
     below: str = options.subtree
     for path in filter(None, (below, options.target)):
-        if flaw := paths.flaw(path.encode("utf-8", "surrogateescape")):
+        if flaw := paths.invalid_reason(path.encode("utf-8", "surrogateescape")):
             raise StorageError(f"{path!r} is not a znode path: {flaw}")
     view = source.view(zxid)
     znodes = _counted(view.znodes(below.encode()), progress)
-    wanted, ephemerals = subtrees.placed(znodes, below.encode(), (options.target or below).encode())
+    wanted, ephemerals = subtrees.relocated(znodes, below.encode(), (options.target or below).encode())
     if source.damage:
         raise source.damage[0]
     if not wanted:
         raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice="Try another --at")
     (_, steps, _), warnings = trio.run(_restore_subtree, options, wanted, progress)
     for warning in warnings:
-        terminal.complain(f"zkstore restore: warning: {warning}")
+        terminal.print_error(f"zkstore restore: warning: {warning}")
     if options.json:
         value = {"zxid": f"{view.zxid:#x}", "steps": [step_value(step) for step in steps], "warnings": warnings}
-        terminal.say_value(value, indent=2, is_ascii=True)
+        terminal.print_json(value, indent=2, is_ascii=True)
         return 0
     if options.dry_run:
         for step in steps:
-            terminal.say(step_text(step))
+            terminal.print_text(step_text(step))
     done = "would be done" if options.dry_run else "done"
     counts = ", ".join(
         f"{count:,} {verb.value}" for verb in StepVerb if (count := sum(step.verb is verb for step in steps))
     )
-    terminal.say(f"{below} as of zxid {view.zxid:#x}, at {options.target or below}: {done}: {counts or 'nothing'}")
+    terminal.print_text(
+        f"{below} as of zxid {view.zxid:#x}, at {options.target or below}: {done}: {counts or 'nothing'}"
+    )
     if ephemerals:
         print(f"note: {ephemerals:,} ephemerals were left out, because they belong to their sessions")
     return 0
@@ -166,7 +168,7 @@ def _resumes_restore(plan: Plan) -> bool:
     """Return whether the plan resumes an interrupted restore: work remains, and all znodes are unmodified copies."""
     return bool(plan.steps and not plan.ephemerals) and all(
         then is not None
-        and planner.is_begun(now, then)
+        and planner.is_partly_restored(now, then)
         and (path == paths.ROOT or (not records_.stat_of(now).version and _creation(now) != _creation(then)))
         for path, now, then in plan.changes
         if now is not None
@@ -208,7 +210,7 @@ async def _restore_subtree(
             raise in_use
         if options.dry_run:
             return plan, []
-        return plan, await executor.carry_out(client, plan, progress, advance_max=options.advance_max)
+        return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max)
 
 
 def _parser() -> Parser:

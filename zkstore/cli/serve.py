@@ -15,7 +15,7 @@ import trio
 
 from zkstore import failpoints
 from zkstore.admin import side_services
-from zkstore.admin.four_letter_words import words_of
+from zkstore.admin.four_letter_words import word_handlers
 from zkstore.cli import hide_arguments
 from zkstore.cli.parsing import Parser
 from zkstore.configuration import config as configuration
@@ -24,11 +24,11 @@ from zkstore.configuration.config import Config
 from zkstore.configuration.setting_values import Setting
 from zkstore.configuration.sources import PREFIX
 from zkstore.errors import ConfigError, ZkStoreError
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server import logs
 from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
-from zkstore.server.process import UNTIL_STDIN_ENDS, end_with_stdin, serve
+from zkstore.server.process import UNTIL_STDIN_ENDS, serve, stop_on_stdin_eof
 
 logger = logging.getLogger(__name__)
 
@@ -81,7 +81,7 @@ def main(
     config_path = options.pop("config")
     count = options.pop("ensemble")
     if options.pop("until_stdin_ends"):
-        end_with_stdin()
+        stop_on_stdin_eof()
     flags = {name: value for name, value in options.items() if value is not None}
     hide_arguments.hide(value for name, value in flags.items() if settings.BY_NAME[name].secret)
     logs.configure(sys.stderr, "info", os.environ)
@@ -91,7 +91,7 @@ def main(
         config, warnings = configuration.load(config_path, flags, os.environ)
         failpoints.arm_from(os.environ)
     except ConfigError as error:
-        print(f"zkstore {command}: {cut(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
+        print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
     logs.configure(sys.stderr, config.log_level, os.environ)
     for warning in warnings:
@@ -110,7 +110,7 @@ def run(config: Config) -> int:
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
         # Taking a tree of millions of znodes apart, as Python does at its end, would take seconds.
-        trio.run(serve, config, partial(words_of, config), _announce, partial(os._exit, 0), beside)
+        trio.run(serve, config, partial(word_handlers, config), _announce, partial(os._exit, 0), beside)
     except* ZkStoreError as errors:
         code = _tell(errors)
     except* PermissionError as errors:  # from a directory that may not even be looked into
@@ -131,13 +131,13 @@ def run(config: Config) -> int:
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
     """Several servers on this machine; what is said of all of them goes to each."""
     # One server, which is what nearly everybody runs, does not wait for the import.
-    from zkstore.cli.local_ensemble import CLIENT_PORT, OF_ONE_SERVER, LocalEnsemble, prepare
+    from zkstore.cli.local_ensemble import CLIENT_PORT, PER_SERVER_SETTINGS, LocalEnsemble, prepare
 
     with ExitStack() as claims:
         try:
             if config_path is not None:
                 raise ConfigError(f"{config_path}: with --ensemble each server has a file of its own, below --data-dir")
-            for name in sorted(flags.keys() & OF_ONE_SERVER):
+            for name in sorted(flags.keys() & PER_SERVER_SETTINGS):
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
             directory = setting_values.directory(flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", "ensemble")))
             port = setting_values.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))

@@ -14,7 +14,7 @@ from zkstore import quick
 from zkstore.cli import local_servers, parsing, terminal, tls_flags
 from zkstore.cli.ensemble_survey import Survey, SurveyedServer, survey
 from zkstore.cli.inspect.screen import duration_text, size_text
-from zkstore.cli.local_servers import ServerHere
+from zkstore.cli.local_servers import RunningServer
 from zkstore.cli.parsing import Parser
 from zkstore.cli.tls_flags import tls_context
 from zkstore.client import hosts
@@ -58,7 +58,7 @@ def main(arguments: list[str]) -> int:
         named = hosts.parse(",".join(each.strip(",") for each in options.servers)).addresses if options.servers else ()
         tls = tls_context(options)
     except ConfigError as error:
-        terminal.complain(f"zkstore status: {error}")
+        terminal.print_error(f"zkstore status: {error}")
         return 2
     here = local_servers.running() if not named or any(map(_is_local, named)) else []
     groups = (
@@ -72,14 +72,14 @@ def main(arguments: list[str]) -> int:
             surveyed.data_dir = server and str(server.data_dir)
         surveys.append(found)
     if options.json:
-        terminal.say(as_json(*surveys), is_json=True)
+        terminal.print_text(as_json(*surveys), is_json=True)
     else:
-        terminal.say("\n\n".join(as_text(found) if named else _as_text_of_local(found) for found in surveys))
+        terminal.print_text("\n\n".join(as_text(found) if named else _as_text_of_local(found) for found in surveys))
     if not named and not groups and any(server.trouble for server in surveys[0].servers):
         why = "no server was found on this machine"
         if not local_sockets.is_visible():
             why = f"this system does not show which servers run, and none answers at port {_DEFAULT_ADDRESS.port}"
-        terminal.complain(
+        terminal.print_error(
             f"zkstore status: {why}. Start one with `zkstore serve`, or name the servers:"
             " `zkstore status HOST:PORT,...`"
         )
@@ -90,16 +90,16 @@ def _is_local(address: Address) -> bool:
     return address.host == "localhost" or local_sockets.is_loopback(address.host)
 
 
-def _server_at(address: Address, here: Iterable[ServerHere]) -> ServerHere | None:
+def _server_at(address: Address, here: Iterable[RunningServer]) -> RunningServer | None:
     names = ("127.0.0.1", "::1") if address.host == "localhost" else (address.host,)
     meant = {(host, address.port) for host in (*names, "0.0.0.0", "::")} if _is_local(address) else set()
     serving = [server for server in here if address.port in server.addresses.client_ports]
     return next((server for server in serving if meant & server.listeners), None)
 
 
-def _local_groups(here: Sequence[ServerHere], is_secure: bool) -> list[dict[Address, ServerHere | None]]:
+def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
     """Group this machine's servers by ensemble, sorted by port."""
-    groups: list[dict[Address, ServerHere | None]] = []
+    groups: list[dict[Address, RunningServer | None]] = []
     for servers in local_servers.by_ensemble(here):
         at = {Address(*address): each for each in servers if (address := each.client_address(is_secure=is_secure))}
         if at:
@@ -110,7 +110,7 @@ def _local_groups(here: Sequence[ServerHere], is_secure: bool) -> list[dict[Addr
     return sorted(groups, key=lambda group: min(address.port for address in group))
 
 
-def _http_port(server: ServerHere) -> Address | None:
+def _http_port(server: RunningServer) -> Address | None:
     link = urlsplit(server.link)
     address = Address(link.hostname or "", link.port or 0)
     return address if link.scheme == "http" and any(port == address.port for _, port in server.listeners) else None
@@ -231,7 +231,7 @@ def _versions(surveyed: Survey) -> Iterator[str]:
 
 def _extension(servers: Sequence[SurveyedServer]) -> Iterator[str]:
     """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
-    for state, meaning in quick.MEANINGS.items():
+    for state, meaning in quick.STATE_DESCRIPTIONS.items():
         addresses = [server.address for server in servers if server.extension is state]
         if len(addresses) == 1:
             yield f"{addresses[0]} runs {meaning}"

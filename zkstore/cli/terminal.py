@@ -19,12 +19,12 @@ _ERASE_LINE: Final = "\r\x1b[K"
 _showing_status: Final[set[IO[str]]] = set()
 
 
-def say(text: str, *, is_json: bool = False) -> None:
+def print_text(text: str, *, is_json: bool = False) -> None:
     """Print text on stdout. Unless that is a terminal, `surrogateescape` characters become their original bytes."""
     clear_status()
     is_terminal, out = sys.stdout.isatty(), getattr(sys.stdout, "buffer", None)
     if is_terminal or out is None:  # There is no buffer if the prompt or an embedding program replaced stdout.
-        escape = escaping.in_json if is_json else escaping.in_lines
+        escape = escaping.escape_json if is_json else escaping.escape_lines
         print(escape(text) if is_terminal else text, flush=True)
         return
     sys.stdout.flush()
@@ -32,9 +32,9 @@ def say(text: str, *, is_json: bool = False) -> None:
     out.flush()
 
 
-def say_value(value: Any, *, indent: int | None = None, is_ascii: bool = False) -> None:
+def print_json(value: Any, *, indent: int | None = None, is_ascii: bool = False) -> None:
     """Print a value as JSON."""
-    say(_dumps(value, indent) if is_ascii else json_text(value, sys.stdout, indent), is_json=True)
+    print_text(_dumps(value, indent) if is_ascii else json_text(value, sys.stdout, indent), is_json=True)
 
 
 def json_text(value: Any, stream: IO[str], indent: int | None = None) -> str:
@@ -73,10 +73,10 @@ def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
             stack += reversed([(f"{', ' if at else ''}{key}", (item,)) for at, (key, item) in enumerate(items)])
 
 
-def complain(text: str) -> None:
+def print_error(text: str) -> None:
     """Print one line on stderr."""
     clear_status()
-    print(on_a_line(escaping.cut(text, escaping.MESSAGE_CHARACTERS_MAX), sys.stderr), file=sys.stderr, flush=True)
+    print(on_a_line(escaping.shorten(text, escaping.MESSAGE_CHARACTERS_MAX), sys.stderr), file=sys.stderr, flush=True)
 
 
 @contextmanager
@@ -103,7 +103,7 @@ def show_status(text: str, stream: IO[str]) -> None:
     columns = 0
     with suppress(OSError):
         columns = os.get_terminal_size(stream.fileno()).columns
-    stream.write(_ERASE_LINE + escaping.on_a_line(text)[: (columns or 80) - 1])  # A line that wraps cannot be erased.
+    stream.write(_ERASE_LINE + escaping.escape_line(text)[: (columns or 80) - 1])  # A line that wraps cannot be erased.
     stream.flush()
     _showing_status.add(stream)
 
@@ -118,7 +118,7 @@ def clear_status() -> None:
 
 def on_a_line(text: str, stream: IO[str] | None = None) -> str:
     """Escape user-supplied text for use within one line, if `stream` (by default stdout) is a terminal."""
-    return escaping.on_a_line(text) if (stream or sys.stdout).isatty() else text
+    return escaping.escape_line(text) if (stream or sys.stdout).isatty() else text
 
 
 def counted(number: int, what: str) -> str:
@@ -136,7 +136,7 @@ _ASCII_SUBSTITUTES: Final = str.maketrans("─│├└…█▉▊▋▌▍▎�
 
 _OUTPUT_ERRNOS: Final = frozenset({errno.EPIPE, errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF})
 
-SHOWN: Final = "zkstore.shown"
+ESCAPE_HANDLER: Final = "zkstore.shown"
 
 
 def prepare_streams() -> None:
@@ -146,10 +146,10 @@ def prepare_streams() -> None:
             # This takes the lowest free descriptor, which is the stream's own. Otherwise a data file might get it.
             descriptor = os.open(os.devnull, flags)
             setattr(sys, name, os.fdopen(descriptor, mode, encoding="utf-8"))
-    codecs.register_error(SHOWN, _escape_unencodable)
+    codecs.register_error(ESCAPE_HANDLER, _escape_unencodable)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors=SHOWN)
+            stream.reconfigure(errors=ESCAPE_HANDLER)
 
 
 def is_unwritable(error: OSError) -> bool:
@@ -166,5 +166,5 @@ def _escape_unencodable(error: UnicodeError) -> tuple[str, int]:
     """Replace the characters that an encoding lacks. This is a codec error handler."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
-    text = escaping.on_a_line(error.object[error.start : error.end].translate(_ASCII_SUBSTITUTES))
+    text = escaping.escape_line(error.object[error.start : error.end].translate(_ASCII_SUBSTITUTES))
     return text.encode("ascii", "backslashreplace").decode("ascii"), error.end

@@ -36,14 +36,14 @@ def are_given(options: argparse.Namespace) -> bool:
     return any((options.tls, options.ca, options.cert, options.key, options.properties))
 
 
-def may_ask(options: argparse.Namespace) -> bool:
+def may_request_tls(options: argparse.Namespace) -> bool:
     """Return whether a flag, or a variable with JVM options, may request TLS."""
     return are_given(options) or any(map(os.environ.get, JAVA_OPTIONS))
 
 
 def tls_context(options: argparse.Namespace) -> ssl.SSLContext | None:
     """Return the SSL context for the flags of `add_arguments`, or None for plain TCP. Raises ConfigError."""
-    if not may_ask(options):
+    if not may_request_tls(options):
         return None
     from zkstore.cli import tls_options  # Imported here so that commands without TLS start faster.
 

@@ -14,7 +14,7 @@ from zkstore.cli import client_properties as client_properties_
 from zkstore.cli.client_properties import ClientProperties, NamedFile
 from zkstore.configuration.setting_values import TLS_VERSIONS
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import CLIENTS_NAMES, agree_on
+from zkstore.net.certificates import CLIENT_SETTING_NAMES, restrict_protocols
 from zkstore.net.key_stores import KeyFile, load_identity, load_trust
 
 _TERMINAL: Final = Path("/dev/tty")
@@ -73,7 +73,9 @@ def make_context(options: TlsOptions) -> ssl.SSLContext | None:
         load_trust(context, _key_file(given.trust_store, given.trust_password, "trustStore"))
         # As in Java, any certificate in the trust store is a trust anchor, even if it is not a root.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    agree_on(context, given.versions or frozenset(TLS_VERSIONS.values()), given.ciphers or (), CLIENTS_NAMES)
+    restrict_protocols(
+        context, given.versions or frozenset(TLS_VERSIONS.values()), given.ciphers or (), CLIENT_SETTING_NAMES
+    )
     context.check_hostname = given.checks_host is not False
     if given.key_store is not None:
         load_identity(

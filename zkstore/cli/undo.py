@@ -12,7 +12,7 @@ import trio
 from zkstore.cli import call_trouble, credentials, terminal, tls_flags
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.parsing import Parser
-from zkstore.cli.planned_writes import add_advance_max, complain, step_text, step_value
+from zkstore.cli.planned_writes import add_advance_max, print_failure, step_text, step_value
 from zkstore.cli.progress import progress_to_stderr
 from zkstore.cli.terminal import counted
 from zkstore.cli.tls_flags import dialler
@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> int:
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
             if options.txn is not None:
-                reverted = undo.of_txn(source, moments.demand_zxid(options.txn))
+                reverted = undo.of_txn(source, moments.require_zxid(options.txn))
             else:
                 reverted = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
             if source.damage:
@@ -69,11 +69,11 @@ def main(arguments: list[str]) -> int:
         _print(options, zxids.text(reverted.back_to_zxid), plan, warnings)
         return 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        complain("undo", error)
+        print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
         rest = "; some of the writes may be made already. Run the same command again to finish"
-        terminal.complain(f"zkstore undo: stopped{rest if options.apply else ''}")
+        terminal.print_error(f"zkstore undo: stopped{rest if options.apply else ''}")
         return 1
 
 
@@ -81,14 +81,14 @@ async def _run_on_server(options: argparse.Namespace, plan: Plan) -> tuple[Plan,
     """Update the plan from the live server, and execute it if --apply is given. Return it with any warnings."""
     call_trouble.warn_if_nothing_listens(options.to)
     async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
-        by_path = {each.path: each for each in await executor.compared(client, plan.written, _CHANGED_ADVICE)}
+        by_path = {each.path: each for each in await executor.verify_unchanged(client, plan.written, _CHANGED_ADVICE)}
         plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)
-        planner.demand_childless(plan.changes)
+        planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
         if not options.apply:
             return plan, []
         progress = progress_to_stderr("zkstore undo")
-        return plan, await executor.carry_out(client, plan, progress, advance_max=options.advance_max)
+        return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max)
 
 
 async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
@@ -106,14 +106,14 @@ async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
 
 def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list[str]) -> None:
     for warning in warnings:
-        terminal.complain(f"zkstore undo: warning: {warning}")
+        terminal.print_error(f"zkstore undo: warning: {warning}")
     steps = plan.steps
     if options.json:
         value = {"back_to": back_to, "steps": list(map(step_value, steps)), "ephemerals_left_out": plan.ephemerals}
-        terminal.say_value({**value, "is_applied": options.apply, "warnings": warnings}, indent=2, is_ascii=True)
+        terminal.print_json({**value, "is_applied": options.apply, "warnings": warnings}, indent=2, is_ascii=True)
         return
     for step in steps:
-        terminal.say(step_text(step))
+        terminal.print_text(step_text(step))
     done = "done" if options.apply else "nothing was done; --to HOST:PORT --apply does it" if steps else "nothing to do"
     print(f"back to {back_to}: {counted(len(steps), 'write')}: {done}")
     if plan.ephemerals:

@@ -12,10 +12,10 @@ from shlex import quote
 from zkstore.cli import terminal
 from zkstore.cli.inspect.screen import path_text
 from zkstore.cli.parsing import Parser
-from zkstore.cli.progress import LANDING, progress_to_stderr
+from zkstore.cli.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.exchange.restore import Repaired, repair
-from zkstore.inspection.checking import Checked, verify
+from zkstore.exchange.restore import RepairResult, repair
+from zkstore.inspection.checking import CheckResult, verify
 from zkstore.inspection.source import open_source
 from zkstore.model.paths import text_of
 
@@ -46,17 +46,17 @@ def main(arguments: list[str]) -> int:
             options.directory, log_directory=options.log_directory, progress=progress_to_stderr("zkstore verify")
         )
     except StorageError as error:
-        terminal.complain(f"zkstore verify: {error}")
+        terminal.print_error(f"zkstore verify: {error}")
         # The directory is in use or read-only.
         if isinstance(error.__cause__, OSError) and os.access(options.directory, os.R_OK | os.X_OK):
-            terminal.complain(
+            terminal.print_error(
                 f"`zkstore inspect {quote(str(options.directory))} verify` checks it while its server runs"
             )
         return 1
-    terminal.say(_as_json(checked) if options.json else _as_text(checked), is_json=options.json)
+    terminal.print_text(_as_json(checked) if options.json else _as_text(checked), is_json=options.json)
     if checked.findings and not options.json:
         command = f"zkstore verify {quote(str(options.directory))} --repair-to NEWDIR"
-        terminal.say(f"to save the intact data into a new directory: {command}")
+        terminal.print_text(f"to save the intact data into a new directory: {command}")
     return 1 if checked.findings else 0
 
 
@@ -68,9 +68,9 @@ def _repair(options: argparse.Namespace) -> int:
                 where=options.directory,
                 advice="Stop the server first, or take a copy of what it has with `zkstore backup`",
             )
-        done = repair(source, options.repair_to, progress_to_stderr("zkstore verify", LANDING))
+        done = repair(source, options.repair_to, progress_to_stderr("zkstore verify", NEW_DIRECTORY_STEPS))
         has_epochs = source.info.epochs is not None
-    terminal.say(_repaired_json(done) if options.json else _repaired_text(done, options), is_json=options.json)
+    terminal.print_text(_repaired_json(done) if options.json else _repaired_text(done, options), is_json=options.json)
     if not has_epochs:
         print(
             "note: this server's epochs, its promises to an ensemble, could not be read: do not start it beside"
@@ -80,7 +80,7 @@ def _repair(options: argparse.Namespace) -> int:
     return 0
 
 
-def _repaired_text(done: Repaired, options: argparse.Namespace) -> str:
+def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
     landed, left = done
     lines = [f"{number}. {message}" for number, message in enumerate(left.damage, 1)]
     if lines:
@@ -110,7 +110,7 @@ def _repaired_text(done: Repaired, options: argparse.Namespace) -> str:
     return "\n".join(lines)
 
 
-def _repaired_json(done: Repaired) -> str:
+def _repaired_json(done: RepairResult) -> str:
     landed, left = done
     value = {
         "zxid": f"{landed.zxid:#x}",
@@ -127,7 +127,7 @@ def _repaired_json(done: Repaired) -> str:
     return json.dumps(value, indent=2)
 
 
-def _as_text(checked: Checked) -> str:
+def _as_text(checked: CheckResult) -> str:
     ahead = f" ({checked.awaiting} of them in the journal)" if checked.awaiting else ""
     walked = f"{checked.segments} segments{ahead} with {checked.txns} txns, {checked.images} checkpoints and snapshots"
     if not checked.findings:
@@ -136,7 +136,7 @@ def _as_text(checked: Checked) -> str:
     return "\n".join([f"Damage found. Checked {walked}", *lines])
 
 
-def _as_json(checked: Checked) -> str:
+def _as_json(checked: CheckResult) -> str:
     value = {
         "segments": checked.segments,
         "txns": checked.txns,

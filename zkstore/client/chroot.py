@@ -31,7 +31,7 @@ class Chroot(NamedTuple):
                 return encoded
             return self.prefix.encode() + (b"" if path == "/" else encoded)
         except (BadArgumentsError, UnicodeEncodeError):  # File names may contain lone surrogates.
-            flaw = paths.flaw(path.encode("utf-8", "surrogatepass"))
+            flaw = paths.invalid_reason(path.encode("utf-8", "surrogatepass"))
             raise BadArgumentsError(path, reason=f"{flaw}. A path looks like /app/config") from None
 
     def to_user(self, path: bytes) -> str:

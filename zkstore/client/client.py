@@ -14,11 +14,11 @@ import anyio
 from zkstore.client import arguments, hosts
 from zkstore.client.chroot import Chroot
 from zkstore.client.loops import Mailbox
-from zkstore.client.operations import Operations, nothing
-from zkstore.client.retrying import MAY_PASS, TRIES_MAX, Retries
+from zkstore.client.operations import Operations, ignore_body
+from zkstore.client.retrying import TRANSIENT_ERRORS, TRIES_MAX, Retries
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import StreamDialler, dial_tcp
-from zkstore.client.session.deadline import Lifetime
+from zkstore.client.session.deadline import SessionLifetime
 from zkstore.client.session.session import Session
 from zkstore.client.session.state import SessionState
 from zkstore.client.session_lease import SessionLease
@@ -77,7 +77,7 @@ class Client(Operations):
         self._servers = servers
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
-        self._lease: tuple[Lifetime, SessionLease] | None = None
+        self._lease: tuple[SessionLifetime, SessionLease] | None = None
 
     def __repr__(self) -> str:
         return f"<Client of {self._servers}, {self.state.value}>"
@@ -144,7 +144,7 @@ class Client(Operations):
         while True:
             try:
                 return await function(*args)
-            except MAY_PASS as error:
+            except TRANSIENT_ERRORS as error:
                 pause_s = retries.pause_s(error, has_client_ended=self._session.has_ended)
             await anyio.sleep(pause_s)
 
@@ -530,7 +530,7 @@ class Client(Operations):
                 self.in_background(partial(self._remove_unwanted, server_path))
 
         try:
-            await self._request(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, nothing, note)
+            await self._request(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, ignore_body, note)
         except anyio.get_cancelled_exc_class():
             register_watch = None
             if is_new:  # The reply may have arrived just as the call was cancelled.
@@ -573,7 +573,7 @@ class Client(Operations):
         else:
             body = RemoveWatchesRequest(server_path, kind).encode()
             try:
-                await self._request(Opcode.REMOVE_WATCHES, body, path, nothing, forget)
+                await self._request(Opcode.REMOVE_WATCHES, body, path, ignore_body, forget)
             except ConnectionLossError:
                 if not local:
                     raise

@@ -7,10 +7,10 @@ from typing import Final
 
 from zkstore.client.chroot import Chroot
 from zkstore.client.refusals import error_for
-from zkstore.client.session.frames import Carrier, PlannedRequest
-from zkstore.client.transaction import in_parts
+from zkstore.client.session.frames import PlannedRequest, RequestSender
+from zkstore.client.transaction import in_batches
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, NotEmptyError, ZkStoreError
-from zkstore.model.paths import ROOT, is_zookeepers
+from zkstore.model.paths import ROOT, is_reserved
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest, PathWatchRequest
 from zkstore.wire.responses import ChildrenResponse
@@ -23,12 +23,12 @@ _ROUNDS_MAX: Final = 50
 class SubtreeDeletion:
     """One call of `delete(recursive=True)`. Internally it uses server paths, which include the chroot."""
 
-    def __init__(self, carrier: Carrier, chroot: Chroot, path: str) -> None:
+    def __init__(self, carrier: RequestSender, chroot: Chroot, path: str) -> None:
         self._carrier = carrier
         self._chroot = chroot
         self._top = chroot.to_server(path)
         self._unreadable: set[bytes] = set()
-        if self._top == ROOT or is_zookeepers(self._top):
+        if self._top == ROOT or is_reserved(self._top):
             raise BadArgumentsError(path, reason="it belongs to the server, and cannot be deleted with all below it")
 
     async def run(self, version: int) -> None:
@@ -79,4 +79,4 @@ class SubtreeDeletion:
 
 
 def _in_parts(paths: Iterable[bytes]) -> Iterator[list[bytes]]:
-    return in_parts(paths, len, _IN_FLIGHT_MAX)
+    return in_batches(paths, len, _IN_FLIGHT_MAX)

@@ -15,7 +15,7 @@ import msgpack
 
 from zkstore.client.chroot import Chroot
 from zkstore.client.refusals import error_for
-from zkstore.client.session.frames import Carrier
+from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, HistoryError, ProtocolError, SystemFailureError, UnimplementedError
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType
@@ -93,7 +93,7 @@ class History:
     client could not read the znode then or cannot now. The usual errors of any request also apply.
     """
 
-    def __init__(self, session: Carrier, chroot: Chroot) -> None:
+    def __init__(self, session: RequestSender, chroot: Chroot) -> None:
         self._session = session
         self._chroot = chroot
 

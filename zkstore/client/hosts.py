@@ -65,7 +65,7 @@ def parse(text: str) -> ConnectString:
     addresses = tuple(_address(server, text) for server in servers if server)
     if not addresses:
         raise ConfigError(f"{text!r} names no server; give HOST:PORT, for example 127.0.0.1:2181")
-    if chroot and (flaw := paths.flaw(chroot.encode("utf-8", "surrogatepass"))):
+    if chroot and (flaw := paths.invalid_reason(chroot.encode("utf-8", "surrogatepass"))):
         raise ConfigError(f"{text!r}: the chroot is not a valid path: {flaw}")
     return ConnectString(addresses, chroot)
 

@@ -16,7 +16,7 @@ from zkstore.client.deleting import SubtreeDeletion
 from zkstore.client.parents import make_parents
 from zkstore.client.refusals import error_for
 from zkstore.client.session import sasl_login
-from zkstore.client.session.frames import Carrier, PlannedRequest
+from zkstore.client.session.frames import PlannedRequest, RequestSender
 from zkstore.client.transaction import Transaction, create_operation
 from zkstore.client.watch_table import EventReceiver, PathWatch, WatchTable
 from zkstore.errors import (
@@ -73,7 +73,9 @@ class Operations:
     is gone.
     """
 
-    def __init__(self, carrier: Carrier, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
+    def __init__(
+        self, carrier: RequestSender, chroot: Chroot, watches: WatchTable, acl: tuple[Acl, ...] = OPEN_ACL
+    ) -> None:
         self._sender = carrier
         self._chroot = chroot
         self._watches = watches
@@ -228,7 +230,7 @@ class Operations:
             await SubtreeDeletion(self._sender, self._chroot, path).run(version)
         else:
             await self._request(
-                Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, nothing
+                Opcode.DELETE, DeleteRequest(self._chroot.to_server(path), version).encode(), path, ignore_body
             )
 
     async def set_acl(self, path: str, acl: Sequence[Acl], *, version: int = -1) -> Stat:
@@ -378,7 +380,7 @@ class Operations:
         data, stat = await client.get("/settings")
         """
         request = PathRequest(self._chroot.to_server(path))
-        await self._request(Opcode.SYNC, request.encode(), path, nothing)
+        await self._request(Opcode.SYNC, request.encode(), path, ignore_body)
 
     async def _drop_abandoned_watch(self, path: str, kind: WatchKind = WatchKind.DATA) -> None:
         """Remove the server's watch of this kind on `path`, if all of its receivers are closed.
@@ -409,7 +411,7 @@ class Operations:
         if scheme == sasl_login.SCHEME:
             await sasl_login.log_in_by(self._sender, credential)
             return
-        await self._request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, nothing)
+        await self._request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, ignore_body)
 
     async def who_am_i(self) -> list[ClientInfo]:
         """Return the identities with which this connection is authenticated.
@@ -470,5 +472,5 @@ def _names(children: Iterable[bytes]) -> list[str]:
     return sorted(name.decode("utf-8", "replace") for name in children)
 
 
-def nothing(_: Reader) -> None:
+def ignore_body(_: Reader) -> None:
     """Decode a reply whose body is not needed."""

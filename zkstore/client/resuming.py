@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _LOOK_S: Final = 0.5
 
 
-class Resumption:
+class ResumableWatch:
     """Calls `tell` with each event at or below `path` after `after_zxid`."""
 
     def __init__(self, client: Client, path: str, after_zxid: int, tell: Callable[[WatchEvent], None]) -> None:

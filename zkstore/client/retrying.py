@@ -16,14 +16,14 @@ from zkstore.errors import (
     ThrottledOpError,
 )
 
-REFUSED_FOR_NOW: Final = (
+TRANSIENT_REJECTIONS: Final = (
     NotReadOnlyError,
     SessionExpiredError,
     SessionMovedError,
     SystemFailureError,
     ThrottledOpError,
 )
-MAY_PASS: Final = (ConnectionLossError, SessionLostError, *REFUSED_FOR_NOW)
+TRANSIENT_ERRORS: Final = (ConnectionLossError, SessionLostError, *TRANSIENT_REJECTIONS)
 
 TRIES_MAX: Final = 10
 

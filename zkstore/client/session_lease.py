@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import anyio
 
 from zkstore.client.operations import Operations
-from zkstore.client.session.deadline import PROBE, Lifetime
+from zkstore.client.session.deadline import PROBE, SessionLifetime
 from zkstore.client.session.frames import PlannedRequest, Reply
 from zkstore.errors import ConnectionLossError
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 class _PinnedSender:
     """A `RequestSender` that sends requests only in one session, never in a later one."""
 
-    def __init__(self, session: Session, life: Lifetime) -> None:
+    def __init__(self, session: Session, life: SessionLifetime) -> None:
         self._session = session
         self._life = life
 
@@ -52,7 +52,9 @@ class SessionLease:
         client: operations that are sent only within this session. After it ends, they raise SessionLostError.
     """
 
-    def __init__(self, session: Session, life: Lifetime, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
+    def __init__(
+        self, session: Session, life: SessionLifetime, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL
+    ) -> None:
         self._session = session
         self._life = life
         self.session_id = life.session_id

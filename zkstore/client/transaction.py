@@ -8,7 +8,7 @@ from typing import Final, Self, TypeVar
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
 from zkstore.client.refusals import error_for
-from zkstore.client.session.frames import Carrier
+from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, RuntimeInconsistencyError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
@@ -23,7 +23,7 @@ _PART_BYTES_MAX: Final = 500_000
 T = TypeVar("T")
 
 
-def in_parts(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int) -> Iterator[list[T]]:
+def in_batches(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int) -> Iterator[list[T]]:
     """Split `writes` into batches of at most `count_max`, or fewer if a server would reject a request that large."""
     part: list[T] = []
     size = 0
@@ -81,7 +81,7 @@ class Transaction:
         results: the results of the last commit.
     """
 
-    def __init__(self, session: Carrier, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
+    def __init__(self, session: RequestSender, chroot: Chroot, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
         self._session = session
         self._chroot = chroot
         self._acl = acl

@@ -24,7 +24,7 @@ from zkstore.configuration.sources import Given
 from zkstore.errors import ConfigError
 from zkstore.model.acl import DIGEST_ALGORITHM, digest_id
 from zkstore.net.listeners import ClientAuth
-from zkstore.replica.connection_throttle import Blue, TokenBucket
+from zkstore.replica.connection_throttle import BlueSettings, TokenBucket
 from zkstore.replica.settings import RequestLimits
 from zkstore.zab.membership import WILDCARDS
 
@@ -210,7 +210,7 @@ class Config:
         """The bucket that sessions take their tokens from."""
         blue = None
         if self.throttle_freeze_ms is not None:
-            blue = Blue(
+            blue = BlueSettings(
                 random.random,
                 self.throttle_freeze_ms,
                 self.throttle_drop_increase,

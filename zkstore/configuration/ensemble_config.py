@@ -110,7 +110,7 @@ class EnsembleConfig:
     @property
     def is_lost(self) -> bool:
         """Whether this server's own line does not say where others find it."""
-        return wildcard_hosts.is_lost(self.membership, self.server_id)
+        return wildcard_hosts.lacks_routable_address(self.membership, self.server_id)
 
 
 def build(membership: Membership, server_id: int, values: Mapping[str, Any]) -> EnsembleConfig:
@@ -174,7 +174,7 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
     label = f"zkstore.ensembleSecretFile={path}"
     try:
         text = decoding.decode(path.read_bytes())
-        if not decoding.is_sound(text):
+        if not decoding.is_valid(text):
             raise ConfigError(f"{label}: it is not UTF-8 text; write the secret as text")
         return ensemble_secrets(text)
     except ValueError as error:
@@ -185,11 +185,11 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
 
 def tls_settings(values: Mapping[str, Any]) -> TlsSettings:
     """TLS between servers: both sides show a certificate, and check the other's. Raises ConfigError."""
-    from zkstore.net.certificates import PEERS_NAMES, TlsSettings
+    from zkstore.net.certificates import PEER_SETTING_NAMES, TlsSettings
 
     for needed, name in (
-        ("quorum_tls_certificate_file", PEERS_NAMES.key_store),
-        ("quorum_tls_ca_file", PEERS_NAMES.trust_store),
+        ("quorum_tls_certificate_file", PEER_SETTING_NAMES.key_store),
+        ("quorum_tls_ca_file", PEER_SETTING_NAMES.trust_store),
     ):
         if needed not in values:
             raise ConfigError(
@@ -210,7 +210,7 @@ def tls_settings(values: Mapping[str, Any]) -> TlsSettings:
         ciphers=values.get("quorum_tls_ciphers", ()),
         checks_names=checks_names,
         checks_callers=checks_names and values.get("quorum_tls_checks_callers", True),
-        names=PEERS_NAMES,
+        names=PEER_SETTING_NAMES,
         **({} if versions is None else {"versions": versions}),
     )
 

@@ -12,7 +12,7 @@ from zkstore.configuration import properties, settings
 from zkstore.configuration.setting_values import directory, file, in_use, store, super_digest
 from zkstore.configuration.tidying import bare, has_more, tidied
 from zkstore.errors import ConfigError
-from zkstore.model.escaping import cut
+from zkstore.model.escaping import shorten
 from zkstore.net import decoding
 
 
@@ -68,7 +68,7 @@ def from_file(path: Path) -> list[Given]:
     found: list[Given] = []
     for given in source:
         # A comment in another encoding does no harm, but a value would be misread.
-        if not decoding.is_sound(given.key + given.value):
+        if not decoding.is_valid(given.key + given.value):
             place, _, key = given.label.rpartition(" ")
             shown = key.encode("utf-8", "backslashreplace").decode()
             raise ConfigError(f"{place} {shown}: this is not UTF-8; save the file as UTF-8 text")
@@ -184,14 +184,14 @@ def _from_toml(text: str, path: Path) -> Iterator[Given]:
     try:
         table = tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
     except ValueError as error:  # also of a number with thousands of digits
-        raise ConfigError(f"{path}: not TOML: {cut(str(error))}{_hint(str(error), lines)}") from None
+        raise ConfigError(f"{path}: not TOML: {shorten(str(error))}{_hint(str(error), lines)}") from None
     except RecursionError:
         raise ConfigError(f"{path}: a value is nested too deeply; {_KINDS}") from None
     for full_key, value in _flatten(table):
         table_name, _, rest = full_key.partition(".")
         is_heading = table_name in _HEADINGS and rest in settings.BY_NAME and full_key not in settings.BY_NAME
         key = rest if is_heading else full_key
-        label = f"{path}{_line_of(key, lines)}: {cut(key)}"
+        label = f"{path}{_line_of(key, lines)}: {shorten(key)}"
         match value:
             case bool():
                 yield Given(key, str(value).lower(), label)

@@ -11,11 +11,11 @@ from typing import BinaryIO
 
 from zkstore import system
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.storage.durable_files import sync_directory, translated
+from zkstore.storage.durable_files import sync_directory, to_storage_error
 
 
 @contextmanager
-def draft(path: Path) -> Iterator[BinaryIO]:
+def atomic_write(path: Path) -> Iterator[BinaryIO]:
     """Yield a temporary file that is renamed to `path` on success, and deleted on failure. Raises StorageError."""
     if path.is_dir():
         raise DirectoryUnusableError(
@@ -38,7 +38,7 @@ def draft(path: Path) -> Iterator[BinaryIO]:
             advice="Name one in a directory that is there, and that you may write to",
         ) from error
     except OSError as error:
-        raise translated(error, path) from error
+        raise to_storage_error(error, path) from error
     try:
         with temporary.open("r+b") as file:
             _claim(file, temporary, path)
@@ -53,7 +53,7 @@ def draft(path: Path) -> Iterator[BinaryIO]:
                 raise
         sync_directory(path.parent)
     except OSError as error:
-        raise translated(error, path) from error
+        raise to_storage_error(error, path) from error
 
 
 def _claim(file: BinaryIO, temporary: Path, path: Path) -> None:

@@ -11,22 +11,22 @@ from collections.abc import Callable, Iterator
 from typing import BinaryIO, NamedTuple, Protocol
 
 from zkstore.errors import DamageError
-from zkstore.exchange.content import Content, checked, znode_count
+from zkstore.exchange.content import TreeContent, verified_znodes, znode_count
 from zkstore.inspection import backup_format
-from zkstore.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNODES, ImagePlace, Index, LogPlace
-from zkstore.inspection.facts import SourceFacts
-from zkstore.inspection.measuring import so_far
+from zkstore.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
+from zkstore.inspection.facts import SourceInfo
+from zkstore.inspection.measuring import progress_text
 from zkstore.model import record as records_
 from zkstore.version import VERSION
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 
-class BackupOrigin(Protocol):
+class BackupSource(Protocol):
     """The source of a backup: an `inspection.source.Source`, or a server that is queried over the network."""
 
     @property
-    def info(self) -> SourceFacts:
+    def info(self) -> SourceInfo:
         """The summary of the source."""
         ...
 
@@ -35,7 +35,7 @@ class BackupOrigin(Protocol):
         """The errors found so far."""
         ...
 
-    def view(self, zxid: int | None = None) -> Content:
+    def view(self, zxid: int | None = None) -> TreeContent:
         """Return the tree at `zxid`, or the newest tree for None."""
         ...
 
@@ -48,7 +48,7 @@ class BackupOrigin(Protocol):
         ...
 
 
-class Written(NamedTuple):
+class BackupSummary(NamedTuple):
     """A summary of a new backup.
 
     `first_zxid` is the oldest zxid that it covers. Its txns up to `committed_zxid` are known to be committed.
@@ -65,14 +65,14 @@ class Written(NamedTuple):
 
 
 def write(
-    source: BackupOrigin,
+    source: BackupSource,
     file: BinaryIO,
     *,
     zxid: int | None = None,
     with_history: bool = False,
     progress: Callable[[str], None] = lambda _: None,
     znodes_expected: int | None = None,
-) -> Written:
+) -> BackupSummary:
     """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
 
     `znodes_expected` is the total for progress reports, if the source does not know it. Raises DamageError if the
@@ -83,8 +83,8 @@ def write(
     view = source.view(zxid)
     if source.damage:
         raise source.damage[0]
-    images: list[ImagePlace] = []
-    log: LogPlace | None = None
+    images: list[ImageEntry] = []
+    log: LogEntry | None = None
     segments = 0
     reach = source.info.reach[-1] if source.info.reach else None
     if with_history and reach is not None and reach.first_zxid < view.zxid:
@@ -113,7 +113,7 @@ def write(
         file.write(backup_format.MAGIC_OF_OVERFLOWED)
         file.flush()
     newest = images[-1]
-    return Written(
+    return BackupSummary(
         newest.zxid,
         committed_zxid,
         newest.digest,
@@ -125,7 +125,7 @@ def write(
     )
 
 
-def _crc_at(source: BackupOrigin, zxid: int) -> int:
+def _crc_at(source: BackupSource, zxid: int) -> int:
     """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
     facts = source.info
     known = {facts.end.zxid: facts.end.crc, facts.start.zxid: facts.start.crc}
@@ -165,11 +165,11 @@ class _Writer:
         self.at += len(data)
         return at
 
-    def image(self, content: Content, crc: int) -> ImagePlace:
+    def image(self, content: TreeContent, crc: int) -> ImageEntry:
         """Write a whole tree. Raises DamageError if it does not match its digest."""
         blocks: list[tuple[bytes, int]] = []
         znodes = data_bytes = ephemerals = 0
-        for rows in _blocks(checked(content)):
+        for rows in _blocks(verified_znodes(content)):
             blocks.append((rows[0][0], self.put(backup_format.pack(ZNODES, rows))))
             znodes += len(rows)
             for path, record in rows:
@@ -178,11 +178,11 @@ class _Writer:
                 ephemerals += stat.ephemeral_owner != 0
                 if record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record):
                     self.has_overflowed = True
-            self._progress(f"{so_far(znodes, znode_count(content) or self._znodes_expected)} znodes written")
+            self._progress(f"{progress_text(znodes, znode_count(content) or self._znodes_expected)} znodes written")
         sessions = {number: (one.timeout_ms, one.password) for number, one in content.sessions.items()}
-        return ImagePlace(content.zxid, content.digest, crc, znodes, data_bytes, ephemerals, sessions, tuple(blocks))
+        return ImageEntry(content.zxid, content.digest, crc, znodes, data_bytes, ephemerals, sessions, tuple(blocks))
 
-    def log(self, source: BackupOrigin, after_zxid: int, up_to_zxid: int) -> tuple[int, LogPlace]:
+    def log(self, source: BackupSource, after_zxid: int, up_to_zxid: int) -> tuple[int, LogEntry]:
         """Write all segments between two zxids. Return their count and the log's index entry."""
         blocks: list[tuple[int, int]] = []
         start = end = (after_zxid, _crc_at(source, after_zxid))
@@ -200,13 +200,15 @@ class _Writer:
                 blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
                 written += size
                 size, waiting = 0, []
-                self._progress(f"{so_far(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written")
+                self._progress(
+                    f"{progress_text(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written"
+                )
         if waiting:
             blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
         if source.damage:
             raise source.damage[0]
         times = source.time_ms_at(start[0] + 1) or source.info.first_time_ms, source.time_ms_at(end[0])
-        return count, LogPlace(start, end, *times, tuple(blocks))
+        return count, LogEntry(start, end, *times, tuple(blocks))
 
     def end(self, index: Index) -> None:
         """Write the index and the trailer."""

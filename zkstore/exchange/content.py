@@ -11,7 +11,7 @@ from zkstore.inspection.view import View
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 
 
-class Content(Protocol):
+class TreeContent(Protocol):
     """A tree that can be iterated more than once."""
 
     @property
@@ -34,12 +34,12 @@ class Content(Protocol):
         ...
 
 
-def znode_count(content: Content) -> int | None:
+def znode_count(content: TreeContent) -> int | None:
     """Return the number of znodes, or None if that would require reading them."""
     return content.znodes_expected if isinstance(content, View) else None
 
 
-def checked(content: Content) -> Iterator[tuple[bytes, bytes]]:
+def verified_znodes(content: TreeContent) -> Iterator[tuple[bytes, bytes]]:
     """Yield the znodes, and raise DamageError after the last one if they do not match the digest."""
     actual = sum(session_digest(number, session) for number, session in content.sessions.items())
     for path, record in content.znodes():

@@ -24,10 +24,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.errors import StorageError
-from zkstore.exchange.atomic_files import draft
-from zkstore.exchange.content import Content, checked, znode_count
-from zkstore.exchange.packed import packing
-from zkstore.inspection.measuring import so_far
+from zkstore.exchange.atomic_files import atomic_write
+from zkstore.exchange.content import TreeContent, verified_znodes, znode_count
+from zkstore.exchange.packed import compressing
+from zkstore.inspection.measuring import progress_text
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.integers import hex_text
@@ -44,19 +44,19 @@ ZXIDS: Final = ("czxid", "mzxid", "pzxid")
 # --- writing --------------------------------------------------------------------------------------
 
 
-def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> int:
+def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> int:
     """Write a new file, gzipped if its name ends in .gz, and return the number of znodes. Raises StorageError."""
     if out.exists():
         raise StorageError("this exists, and nothing is ever overwritten", where=out, advice="Name a new file")
     count = 0
-    with draft(out) as packed_file, packing(packed_file, out) as file:
+    with atomic_write(out) as packed_file, compressing(packed_file, out) as file:
         for line in lines(content, epochs, progress):
             file.write(line)
             count += b'"path' in line[:8]
     return count
 
 
-def lines(content: Content, epochs: Epochs, progress: Callable[[str], None] = lambda _: None) -> Iterator[bytes]:
+def lines(content: TreeContent, epochs: Epochs, progress: Callable[[str], None] = lambda _: None) -> Iterator[bytes]:
     """Yield all lines, each with its newline."""
     header = {
         "format": FORMAT,
@@ -69,10 +69,10 @@ def lines(content: Content, epochs: Epochs, progress: Callable[[str], None] = la
     for number, session in content.sessions.items():
         yield _line({"session": hex_text(number), "timeout_ms": session.timeout_ms, "password": session.password.hex()})
     total = znode_count(content)
-    for count, (path, record) in enumerate(checked(content), 1):
+    for count, (path, record) in enumerate(verified_znodes(content), 1):
         yield _line(as_json(path, record))
         if count % _PROGRESS_LINES == 0:
-            progress(f"{so_far(count, total)} znodes written")
+            progress(f"{progress_text(count, total)} znodes written")
 
 
 def version_of(znodes: Iterable[tuple[bytes, bytes]]) -> int:

@@ -28,15 +28,15 @@ from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.apply import is_stored_only
-from zkstore.model.escaping import cut, quoted
-from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, long_of, pack_int32, whole_of
+from zkstore.model.escaping import quoted, shorten
+from zkstore.model.integers import INT32_MAX, INT32_MIN, hex_text, pack_int32, parse_int, parse_long
 from zkstore.model.quotas import Quota
 from zkstore.model.stat import Stat, children_created, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
-from zkstore.storage.directory import refuse_unknown
-from zkstore.storage.durable_files import translated
+from zkstore.storage.directory import check_format_version
+from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import collector_paused
+from zkstore.storage.image import gc_paused
 
 _HEADER_KEYS: Final = frozenset({"format", "version", "zxid", "digest", "epochs"})
 _SESSION_KEYS: Final = frozenset({"session", "timeout_ms", "password"})
@@ -62,7 +62,7 @@ _OPEN_ACL: Final = [list(entry) for entry in OPEN_ACL]
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 
 
-class Lines(NamedTuple):
+class ParsedTree(NamedTuple):
     """The tree that was read from a file."""
 
     records: dict[bytes, bytes]
@@ -71,13 +71,13 @@ class Lines(NamedTuple):
     epochs: Epochs
 
 
-def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE_BYTES_MAX) -> Lines:
+def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE_BYTES_MAX) -> ParsedTree:
     """Read a whole file. Raises DamageError, which names the line, FormatTooNewError and StorageError."""
     try:
-        with packed.lines_of(file) as content, collector_paused():
+        with packed.lines_of(file) as content, gc_paused():
             return _LineParser(file, progress).read(content, line_bytes_max)
     except OSError as error:
-        raise translated(error, file) from error
+        raise to_storage_error(error, file) from error
     except UnicodeError as error:
         raise DamageError(f"the text mixes encodings ({error})", where=file, advice="Save it as UTF-8") from error
 
@@ -101,7 +101,7 @@ class _LineParser:
         self._sessions: dict[int, SessionRecord] = {}
         self._has_digest = False  # If so, the digest will verify that the file is an unedited export.
 
-    def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> Lines:
+    def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> ParsedTree:
         """Read all lines. Raises DamageError, which names the line, and FormatTooNewError; also a raw OSError."""
         objects = _objects(content, self._file, line_bytes_max)
         zxid, digest, epochs = self._header(*next(objects, (1, b"")))
@@ -123,7 +123,7 @@ class _LineParser:
             self._count_quotas()
             # The header may be handwritten, with a lower zxid than the znodes that follow it.
             zxid = max(zxid, *map(_newest_zxid, self._records.values()))
-        return Lines(self._records, self._sessions, zxid, epochs)
+        return ParsedTree(self._records, self._sessions, zxid, epochs)
 
     @property
     def records(self) -> dict[bytes, bytes]:
@@ -144,10 +144,12 @@ class _LineParser:
             header = _parse_object(line)
             if header.get("format") != FORMAT:
                 raise ValueError(f"the format is {quoted(header.get('format'))}")
-            refuse_unknown(whole_of(header["version"], "version"), FORMAT_VERSION, self._file)
+            check_format_version(parse_int(header["version"], "version"), FORMAT_VERSION, self._file)
             _check_keys(header, _HEADER_KEYS, "the first line")
             digest = header.get("digest")
-            epochs = Epochs(*(whole_of(each, "an epoch", 0, limits.EPOCH_MAX) for each in header.get("epochs", (0, 0))))
+            epochs = Epochs(
+                *(parse_int(each, "an epoch", 0, limits.EPOCH_MAX) for each in header.get("epochs", (0, 0)))
+            )
             zxid = _long(header, "zxid")
             if zxid < 0:
                 raise ValueError(f"{header['zxid']} is not a zxid: zxids have 63 bits")
@@ -168,14 +170,14 @@ class _LineParser:
             password = bytes.fromhex(line["password"]) if "password" in line else password_of(number)
             if "timeout_ms" not in line:
                 raise ValueError("a session needs its timeout_ms")
-            timeout_ms = whole_of(line["timeout_ms"], "timeout_ms", *_LONG_BOUNDS)
+            timeout_ms = parse_int(line["timeout_ms"], "timeout_ms", *_LONG_BOUNDS)
             if not INT32_MIN <= timeout_ms <= INT32_MAX:
                 raise ValueError(f"a timeout of {timeout_ms:,} ms is out of range")
             self._sessions[number] = SessionRecord(timeout_ms, password)
             return
         _check_keys(line, _ZNODE_KEYS, "a znode")
         path = _path_of(line)
-        if not self._has_digest and (flaw := paths.flaw(path)):
+        if not self._has_digest and (flaw := paths.invalid_reason(path)):
             raise ValueError(f"{quoted(paths.text_of(path))} is not a valid znode path: {flaw}")
         if path in self._records:
             raise ValueError(f"{quoted(paths.text_of(path))} appears in two lines")
@@ -190,7 +192,7 @@ class _LineParser:
         for parent in counts:
             if parent not in records:
                 raise StorageError(
-                    f"there are children of {cut(paths.text_of(parent))}, and no line for itself",
+                    f"there are children of {shorten(paths.text_of(parent))}, and no line for itself",
                     where=self._file,
                     advice="Add one",
                 )
@@ -219,13 +221,13 @@ class _LineParser:
             owner = stat.ephemeral_owner
             if owner and stat.num_children:
                 raise StorageError(
-                    f"{cut(paths.text_of(path))} is an ephemeral, and has children, which would outlive it",
+                    f"{shorten(paths.text_of(path))} is an ephemeral, and has children, which would outlive it",
                     where=self._file,
                     advice="Take their lines out, or make its owner 0x0",
                 )
             if owner and owner not in self._sessions:
                 raise StorageError(
-                    f"{cut(paths.text_of(path))} is an ephemeral of the session {hex_text(owner)}, which has no line",
+                    f"{shorten(paths.text_of(path))} is an ephemeral of the session {hex_text(owner)}, which has no line",
                     where=self._file,
                     advice="Add one, or make its owner 0x0",
                 )
@@ -280,7 +282,7 @@ def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) 
     for path in paths.PROTECTED - {paths.ROOT}:
         least[paths.parent_of(path)] -= 1
     for path, record in records.items():
-        number = paths.number_of(path)
+        number = paths.sequence_number_of(path)
         if number is None:
             continue
         parent = paths.parent_of(path)
@@ -340,7 +342,7 @@ def _parse_object(line: str | bytes) -> Any:
     if not isinstance(value, _Pairs):
         raise ValueError("there is no object in braces")
     if value.repeated:
-        raise ValueError(f"{cut(value.repeated)} is given twice")
+        raise ValueError(f"{shorten(value.repeated)} is given twice")
     return value
 
 
@@ -361,7 +363,7 @@ def _check_keys(line: Mapping[str, Any], known: frozenset[str], what: str) -> No
     if line.keys() <= known:
         return
     name = next(name for name in line if name not in known)
-    near = difflib.get_close_matches(cut(name).lower(), known, n=1)
+    near = difflib.get_close_matches(shorten(name).lower(), known, n=1)
     advice = f"did you mean {near[0]}?" if near else f"it may have {', '.join(sorted(known))}"
     raise ValueError(f"{what} has no {quoted(name)}; {advice}")
 
@@ -389,7 +391,7 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
     fields["ephemeral_owner"] = 0 if is_stored_only(owner) else owner
     unknown = fields.keys() - set(_NO_STAT._fields)
     if unknown:
-        raise ValueError(f"a Stat has no {cut(', '.join(sorted(unknown)))}")
+        raise ValueError(f"a Stat has no {shorten(', '.join(sorted(unknown)))}")
     stat = _NO_STAT._replace(**fields, data_length=len(data or b""))
     written_acl = line.get("acl", _OPEN_ACL)
     acl = OPEN_ACL if written_acl == _OPEN_ACL else tuple(map(_entry_of, written_acl))
@@ -404,7 +406,7 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
 
 def _with_whole_numbers(stat: Stat) -> Stat:
     try:
-        return stat._replace(**{name: whole_of(getattr(stat, name), name, *fit) for name, fit in _STAT_BOUNDS.items()})
+        return stat._replace(**{name: parse_int(getattr(stat, name), name, *fit) for name, fit in _STAT_BOUNDS.items()})
     except ValueError as error:
         raise ValueError(f"a number does not fit: {error}") from None
 
@@ -418,7 +420,7 @@ def _entry_of(entry: Any) -> Acl:
     match entry:
         case [int(perms), str(scheme), str(id_)] if INT32_MIN <= perms <= INT32_MAX:
             return Acl(perms, scheme, id_)
-    raise ValueError(f'an ACL has entries such as [31, "world", "anyone"], and not {cut(json.dumps(entry))}')
+    raise ValueError(f'an ACL has entries such as [31, "world", "anyone"], and not {shorten(json.dumps(entry))}')
 
 
 def _bytes(line: Mapping[str, Any], name: str, written: str | bytes = "") -> bytes | None:
@@ -458,7 +460,7 @@ def _source_text(line: str, name: str) -> str:
 
 def _long(fields: Mapping[str, Any], name: str) -> int:
     try:
-        return long_of(fields[name])
+        return parse_long(fields[name])
     except ValueError as error:
         raise ValueError(f"{name}: {error}") from None
 
@@ -473,4 +475,4 @@ def _reason(error: Exception) -> str:
             return f"it has no {error}"
         case RecursionError():
             return "its JSON is nested too deeply; give such data as text in quotes"
-    return cut(str(error), _REASON_CHARACTERS_MAX)
+    return shorten(str(error), _REASON_CHARACTERS_MAX)

@@ -15,19 +15,19 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.checksum import crc32
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.inspection.measuring import so_far
+from zkstore.inspection.measuring import progress_text
 from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.zxid import epoch_of
-from zkstore.storage.checked_json import CleanNote
-from zkstore.storage.directory import DRAFT
-from zkstore.storage.durable_files import make_directory, sync_directory, translated
+from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.directory import IMPORT_TEMP_NAME
+from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.store import Store
 
-_ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", DRAFT})
+_ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
 """The entries that the target may already contain."""
 
 _MOVE_ORDER: Final = ("snapshots", "log", "tree", "clean")
@@ -41,7 +41,7 @@ _EPOCHS_AHEAD: Final = 1_000
 """How many epochs a restore skips. It is more than the number of elections that can have happened since the backup."""
 
 
-class Landed(NamedTuple):
+class NewDirectory(NamedTuple):
     """A summary of the new data directory."""
 
     zxid: int
@@ -50,7 +50,7 @@ class Landed(NamedTuple):
     sessions: int
 
 
-def refuse_unless_empty(root: Path) -> None:
+def require_empty(root: Path) -> None:
     """Raise DirectoryUnusableError if the directory contains anything that could be lost."""
     try:
         names = sorted({entry.name for entry in root.iterdir()} - _ALLOWED_NAMES) if root.exists() else []
@@ -67,7 +67,7 @@ def refuse_unless_empty(root: Path) -> None:
         )
 
 
-def land(
+def create_data_directory(
     root: Path,
     znodes: Iterable[tuple[bytes, bytes]],
     sessions: dict[int, SessionRecord],
@@ -77,7 +77,7 @@ def land(
     *,
     expected: int | None = None,
     gives_up_later: bool = False,
-) -> Landed:
+) -> NewDirectory:
     """Make `root` the data directory of a cleanly stopped server that holds these znodes at `zxid`.
 
     `znodes` are (path, record), preferably in path order. `expected` is their approximate number, for progress reports.
@@ -89,11 +89,11 @@ def land(
 
     Raises StorageError, and whatever the iterable raises. A failure leaves nothing behind.
     """
-    refuse_unless_empty(root)
+    require_empty(root)
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
     was_there = root.exists()
     make_directory(root)
-    temporary = root / DRAFT
+    temporary = root / IMPORT_TEMP_NAME
     shutil.rmtree(temporary, ignore_errors=True)
     is_done = False
     try:
@@ -105,7 +105,7 @@ def land(
         is_done = True
         return landed
     except OSError as error:
-        raise translated(error, root) from error
+        raise to_storage_error(error, root) from error
     finally:
         shutil.rmtree(temporary, ignore_errors=True)
         if not is_done and not was_there:
@@ -143,7 +143,7 @@ def _build(
     progress: Callable[[str], None],
     expected: int | None,
     gives_up_later: bool,
-) -> Landed:
+) -> NewDirectory:
     store = Store.open(temporary)
     note = None
     try:
@@ -158,7 +158,7 @@ def _build(
                 count += len(batch)
                 incoming.put_incoming(batch)
                 batch = []
-                progress(f"{so_far(count, expected)} znodes written")
+                progress(f"{progress_text(count, expected)} znodes written")
         count += len(batch)
         incoming.put_incoming(batch)
         digest &= DIGEST_MASK
@@ -166,7 +166,7 @@ def _build(
             zxid = 1  # At zxid 0, each server assumes that all others have the same empty tree.
         # There is no log, so derive the CRC from the digest. Equal trees at equal zxids then continue the same chain.
         crc = crc32(digest.to_bytes(8, "big")) if zxid else 0
-        incoming.finish(Mark(zxid, digest, crc, restarts_log=True), sessions)
+        incoming.finish(ImageMark(zxid, digest, crc, restarts_log=True), sessions)
         store.log.set_epochs(epochs)
         if gives_up_later:
             store.log.set_discarded_zxids(zxid, epochs.accepted + 1 << 32)
@@ -174,7 +174,7 @@ def _build(
         incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
         store.install(incoming)
-        note = CleanNote(zxid, digest, time.time_ns() // 1_000_000)
-        return Landed(zxid, digest, count, len(sessions))
+        note = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
+        return NewDirectory(zxid, digest, count, len(sessions))
     finally:
         store.close(note)

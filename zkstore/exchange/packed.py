@@ -46,7 +46,7 @@ def read_so_far(content: IO[Any]) -> str:
 
 
 @contextmanager
-def packing(file: BinaryIO, path: Path) -> Iterator[BinaryIO]:
+def compressing(file: BinaryIO, path: Path) -> Iterator[BinaryIO]:
     """Yield a stream that writes to `file`, through gzip if `path` ends in .gz. Raises OSError."""
     if path.suffix.lower() != ".gz":
         yield file

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.exchange import new_directory
-from zkstore.exchange.content import checked, znode_count
-from zkstore.exchange.new_directory import Landed
+from zkstore.exchange.content import verified_znodes, znode_count
+from zkstore.exchange.new_directory import NewDirectory
 from zkstore.inspection import salvaging
-from zkstore.inspection.salvaging import LeftOut
+from zkstore.inspection.salvaging import LostTxns
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
 from zkstore.storage.facts import Epochs
@@ -22,13 +22,13 @@ from zkstore.storage.facts import Epochs
 
 def restore(
     source: Source, root: Path, zxid: int | None = None, progress: Callable[[str], None] = lambda _: None
-) -> Landed:
+) -> NewDirectory:
     """Restore the tree at `zxid`, or the newest tree, into `root`, which must be empty.
 
     Clients that have seen later zxids can still reconnect. Raises DirectoryUnusableError, DamageError if the source is
     damaged, and StorageError if it does not cover `zxid`. A failure leaves nothing behind.
     """
-    new_directory.refuse_unless_empty(root)
+    new_directory.require_empty(root)
     view = source.view(zxid)
     if source.damage:
         raise source.damage[0]
@@ -38,26 +38,26 @@ def restore(
     return landed
 
 
-class Repaired(NamedTuple):
+class RepairResult(NamedTuple):
     """The result of a repair: what was salvaged, and what was lost."""
 
-    landed: Landed
-    left_out: LeftOut
+    landed: NewDirectory
+    left_out: LostTxns
 
 
-def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda _: None) -> Repaired:
+def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda _: None) -> RepairResult:
     """Restore the newest verifiable tree of the source into `root`, which must be empty.
 
     Raises DirectoryUnusableError, and StorageError if no tree is intact. A failure leaves nothing behind.
     """
-    new_directory.refuse_unless_empty(root)
+    new_directory.require_empty(root)
     for view in salvaging.views(source):
         try:
             landed = _land(source, view, root, progress)
         except DamageError as error:
             progress(f"the tree at {view.zxid:#x} is damaged: {error}")
             continue
-        return Repaired(landed, salvaging.left_out(source, landed.zxid))
+        return RepairResult(landed, salvaging.left_out(source, landed.zxid))
     raise StorageError(
         "no tree in here is intact, neither checkpoint nor snapshot, and the log does not reach back to the beginning",
         where=source.info.path,
@@ -66,8 +66,15 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
     )
 
 
-def _land(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> Landed:
+def _land(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> NewDirectory:
     epochs = source.info.epochs or Epochs(0, 0)
-    return new_directory.land(
-        root, checked(view), view.sessions, view.zxid, epochs, progress, expected=znode_count(view), gives_up_later=True
+    return new_directory.create_data_directory(
+        root,
+        verified_znodes(view),
+        view.sessions,
+        view.zxid,
+        epochs,
+        progress,
+        expected=znode_count(view),
+        gives_up_later=True,
     )

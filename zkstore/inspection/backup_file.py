@@ -14,15 +14,15 @@ from typing import BinaryIO, Final
 
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.inspection import backup_format
-from zkstore.inspection.backup_format import SEGMENTS, ZNODES, ImagePlace, Index, LogPlace
+from zkstore.inspection.backup_format import SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
 from zkstore.inspection.directory_facts import time_ms_at
-from zkstore.inspection.facts import ImageFacts, Reach, SourceFacts
-from zkstore.inspection.protocols import LogPart
+from zkstore.inspection.facts import ImageInfo, SourceInfo, ZxidRange
+from zkstore.inspection.protocols import SegmentLog
 from zkstore.inspection.view import Opener
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import SessionRecord
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.segment_chain import SegmentEnd
@@ -35,7 +35,7 @@ MAGIC: Final = backup_format.NAME
 _FIRST: Final = itemgetter(0)
 
 
-def of_backup(path: Path) -> tuple[SourceFacts, list[tuple[int, Opener]], LogPart | None]:
+def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None]:
     """Open a backup, and return its info, images and log. Raises DamageError, FormatTooNewError and StorageError."""
     with _open(path) as file:
         index = backup_format.read_index(file, path)
@@ -50,12 +50,12 @@ def of_backup(path: Path) -> tuple[SourceFacts, list[tuple[int, Opener]], LogPar
 class BackupImage:
     """A `TreeImage` that is read from a backup file."""
 
-    def __init__(self, path: Path, place: ImagePlace) -> None:
+    def __init__(self, path: Path, place: ImageEntry) -> None:
         self._path = path
         self._place = place
         self._file = _open(path)
-        self.mark = Mark(place.zxid, place.digest, place.crc)
-        self.counts: Counts | None = Counts(place.znodes, place.data_bytes, place.ephemerals)
+        self.mark = ImageMark(place.zxid, place.digest, place.crc)
+        self.counts: TreeCounts | None = TreeCounts(place.znodes, place.data_bytes, place.ephemerals)
 
     @property
     def name(self) -> str:
@@ -109,7 +109,7 @@ class BackupImage:
 class BackupLog:
     """A `SegmentLog` that is read from a backup file."""
 
-    def __init__(self, path: Path, index: Index, place: LogPlace) -> None:
+    def __init__(self, path: Path, index: Index, place: LogEntry) -> None:
         self._path = path
         self._place = place
         self._file = _open(path)
@@ -158,7 +158,7 @@ def _zxid_of(segment: Segment) -> int:
     return segment.first_zxid
 
 
-def _opener(path: Path, place: ImagePlace) -> Opener:
+def _opener(path: Path, place: ImageEntry) -> Opener:
     return lambda: BackupImage(path, place)
 
 
@@ -171,16 +171,16 @@ def _open(path: Path) -> BinaryIO:
         ) from error
 
 
-def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> SourceFacts:
+def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> SourceInfo:
     size = path.stat().st_size
     sizes = _sizes(index, size)
-    facts = SourceFacts(path, "backup", formats={"backup": version}, store_id=index.store_id)
+    facts = SourceInfo(path, "backup", formats={"backup": version}, store_id=index.store_id)
     facts.ensemble_id = "" if index.ensemble_id is None else index.ensemble_id.hex()
     facts.epochs = Epochs(*index.epochs)
     facts.committed_zxid = index.committed_zxid
     facts.made_ms = index.made_ms
     facts.snapshots = [
-        ImageFacts("snapshot", path, *(one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, each))
+        ImageInfo("snapshot", path, *(one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, each))
         for one, each in zip(index.images, sizes, strict=False)
     ]
     newest = index.images[-1]
@@ -191,7 +191,7 @@ def _facts(path: Path, index: Index, version: int, log: BackupLog | None) -> Sou
         facts.first_time_ms, facts.last_time_ms = index.log.first_time_ms, index.log.last_time_ms
         if log.end.zxid > newest.zxid:  # The last segment extends past the backup's zxid.
             facts.last_time_ms = time_ms_at(log, newest.zxid)
-    facts.reach = [Reach(facts.start.zxid, facts.end.zxid)]
+    facts.reach = [ZxidRange(facts.start.zxid, facts.end.zxid)]
     facts.total_bytes = size
     return facts
 

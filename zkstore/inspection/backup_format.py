@@ -47,7 +47,7 @@ _CONTENT_BYTES_MAX: Final = 1 << 30
 _LEVEL: Final = 1  # much faster than zlib's default, for a few percent more bytes
 
 
-class ImagePlace(NamedTuple):
+class ImageEntry(NamedTuple):
     """The index entry of a tree image: its mark, counts and sessions, and its blocks as (first path, offset)."""
 
     zxid: int
@@ -60,7 +60,7 @@ class ImagePlace(NamedTuple):
     blocks: tuple[tuple[bytes, int], ...]
 
 
-class LogPlace(NamedTuple):
+class LogEntry(NamedTuple):
     """The index entry of the log: the start and end of its chain, and its blocks as (first zxid, offset)."""
 
     start: tuple[int, int]
@@ -82,8 +82,8 @@ class Index(NamedTuple):
     store_id: str
     ensemble_id: bytes | None
     epochs: tuple[int, int]
-    images: tuple[ImagePlace, ...]
-    log: LogPlace | None
+    images: tuple[ImageEntry, ...]
+    log: LogEntry | None
     committed_zxid: int
 
 
@@ -153,8 +153,8 @@ def format_of(file: BinaryIO) -> int:
 
 def _index(content: dict[str, Any]) -> Index:
     log = content.pop("log")
-    images = tuple(ImagePlace(**image) for image in content.pop("images"))
-    return Index(**content, images=images, log=None if log is None else LogPlace(**log))
+    images = tuple(ImageEntry(**image) for image in content.pop("images"))
+    return Index(**content, images=images, log=None if log is None else LogEntry(**log))
 
 
 def _damage(message: str, where: Path) -> DamageError:

@@ -19,8 +19,8 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
 from zkstore.inspection import backup_file
-from zkstore.inspection.facts import ImageFacts
-from zkstore.inspection.measuring import Counting, so_far
+from zkstore.inspection.facts import ImageInfo
+from zkstore.inspection.measuring import ProgressCounter, progress_text
 from zkstore.inspection.source import Source, open_source
 from zkstore.inspection.source_kind import SourceKind, recognise
 from zkstore.inspection.view import View
@@ -55,7 +55,7 @@ class Finding(NamedTuple):
     message: str
 
 
-class Checked(NamedTuple):
+class CheckResult(NamedTuple):
     """How much was checked, and the problems found. `findings` is empty if the data is intact.
 
     `awaiting` counts the segments that are only in the journal, because there was no clean shutdown. That is not
@@ -73,7 +73,7 @@ class Checked(NamedTuple):
 
 def verify(
     root: Path, *, log_directory: Path | None = None, progress: Callable[[str], None] = lambda _: None
-) -> Checked:
+) -> CheckResult:
     """Check a backup, a snapshot, or a data directory that no server is using.
 
     For a data directory, this also has LMDB walk the files in a child process. Raises DirectoryInUseError,
@@ -89,24 +89,24 @@ def verify(
         findings: list[Finding] = []
         for path in (layout.tree, layout.log):
             try:
-                probe.refuse_fatal(path)
+                probe.check_in_subprocess(path)
             except DamageError as error:
                 findings.append(_finding(error, path))
         checked = _check_opened(root, log_directory, progress)
     return checked._replace(findings=findings + checked.findings)
 
 
-def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[str], None]) -> Checked:
+def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[str], None]) -> CheckResult:
     try:
         with open_source(root, log_directory=log_directory) as source:
             return check(source, progress)
     except FormatTooNewError:
         raise
     except StorageError as error:
-        return Checked(0, 0, 0, 0, 0, 0, [_finding(error, root)])
+        return CheckResult(0, 0, 0, 0, 0, 0, [_finding(error, root)])
 
 
-def check(source: Source, progress: Callable[[str], None]) -> Checked:
+def check(source: Source, progress: Callable[[str], None]) -> CheckResult:
     """Check an open source. Damage is reported in the result, not raised."""
     return _Check(source, progress).run()
 
@@ -122,7 +122,7 @@ class _Check:
         self._files = self._images = self._znodes = self._segments = self._txns = 0
         self._znodes_seen = self._znodes_expected = 0
 
-    def run(self) -> Checked:
+    def run(self) -> CheckResult:
         facts = self._source.info
         for trouble in facts.problems:
             self._add_message(trouble)
@@ -148,7 +148,7 @@ class _Check:
             )
         for error in self._source.damage:
             self._add(error, self._log_path)
-        return Checked(
+        return CheckResult(
             self._files,
             self._images,
             self._znodes,
@@ -187,7 +187,7 @@ class _Check:
                     self._add(error, file)
                     return
 
-    def _has_valid_checksum(self, image: ImageFacts) -> bool:
+    def _has_valid_checksum(self, image: ImageInfo) -> bool:
         """Verify a snapshot's checksum, and return whether it is worth checking further. Other images always pass."""
         if image.kind != "snapshot" or not image.path.is_dir():  # A backup has its own checksums.
             return True
@@ -210,13 +210,15 @@ class _Check:
                 self._add(error, self._log_path)
             before, size = size, size + len(segment.data)
             if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
-                self._progress(f"step 1/3: {so_far(size >> 10, facts.log_used_bytes >> 10)} KiB of the log checked")
+                self._progress(
+                    f"step 1/3: {progress_text(size >> 10, facts.log_used_bytes >> 10)} KiB of the log checked"
+                )
 
     def _count_znodes(self, more: int) -> None:
         self._znodes_seen += more
-        self._progress(f"step 2/3: {so_far(self._znodes_seen, self._znodes_expected)} znodes checked")
+        self._progress(f"step 2/3: {progress_text(self._znodes_seen, self._znodes_expected)} znodes checked")
 
-    def _check_image(self, image: ImageFacts) -> None:
+    def _check_image(self, image: ImageInfo) -> None:
         """Check an image's znodes, and their digest."""
         self._images += 1
         damage, checkpoint = self._source.damage, self._source.info.checkpoint
@@ -236,7 +238,7 @@ class _Check:
             self._add(each, place)
         del damage[known:]
 
-    def _check_replay(self, images: list[ImageFacts]) -> None:
+    def _check_replay(self, images: list[ImageInfo]) -> None:
         """Replay the log from each image to the next one, and to its end, and compare the digests."""
         facts = self._source.info
         if not facts.has_segments:
@@ -259,7 +261,7 @@ class _Check:
                 )
         stretches = list(pairwise(sorted(begins | {facts.end.zxid})))
         for done, (begin, end) in enumerate(stretches):
-            self._progress(f"step 3/3: {so_far(done, len(stretches))} stretches of the log replayed")
+            self._progress(f"step 3/3: {progress_text(done, len(stretches))} stretches of the log replayed")
             try:
                 arrived = self._source.replay(begin, end)
             except MovedOnError:
@@ -283,7 +285,7 @@ def _finding(error: StorageError, where: Path) -> Finding:
     return Finding(str(error.where or where), error.zxid if isinstance(error, DamageError) else None, message)
 
 
-def _check_znodes(view: View, add: Callable[[str], None], progress: Counting) -> int:
+def _check_znodes(view: View, add: Callable[[str], None], progress: ProgressCounter) -> int:
     """Check the tree's invariants, and return the number of znodes."""
     missing: dict[bytes, int] = {}  # path -> the children that its Stat counts, but that have not been seen yet
     count = 0

@@ -9,44 +9,44 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
-from zkstore.inspection.facts import ImageFacts, Reach, SourceFacts
+from zkstore.inspection.facts import ImageInfo, SourceInfo, ZxidRange
 from zkstore.inspection.images import EmptyImage, StoredImage, UnfinishedImageError
 from zkstore.inspection.logs import StoredLog
-from zkstore.inspection.protocols import Image, LogPart
+from zkstore.inspection.protocols import SegmentLog, TreeImage
 from zkstore.inspection.view import Opener
 from zkstore.storage import directory as directory_
 from zkstore.storage import durable_files, former_history
-from zkstore.storage.checked_json import read_clean_note
+from zkstore.storage.checked_json import read_shutdown_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.lock import holder_of
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
 from zkstore.wire import segment as segments_
 
-Gathered = tuple[SourceFacts, list[tuple[int, Opener]], "StoredLog | None", Callable[[], None]]
+SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], "StoredLog | None", Callable[[], None]]
 
 _ATTEMPTS: Final = 100
 
 
-def of_image(path: Path) -> Gathered:
+def open_image(path: Path) -> SourceParts:
     """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
     kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
     image_facts = _image_facts(path, kind)
-    facts = SourceFacts(path, kind, formats={"image": image_facts.format_version})
+    facts = SourceInfo(path, kind, formats={"image": image_facts.format_version})
     facts.start = facts.end = SegmentEnd(image_facts.zxid, image_facts.crc)
     if kind == "snapshot":
         facts.snapshots = [image_facts]
     else:
         facts.checkpoint = image_facts
-    facts.total_bytes = durable_files.bytes_below(path)
-    facts.reach = [Reach(image_facts.zxid, image_facts.zxid)]
+    facts.total_bytes = durable_files.disk_usage_bytes(path)
+    facts.reach = [ZxidRange(image_facts.zxid, image_facts.zxid)]
     return facts, [(image_facts.zxid, _opener(path, kind))], None, lambda: None
 
 
-def of_directory(path: Path, log_directory: Path | None) -> Gathered:
+def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     layout = directory_.locate(path, log_directory)
-    facts = SourceFacts(path, "data directory")
+    facts = SourceInfo(path, "data directory")
     troubles = facts.problems
     try:
         store_id = directory_.store_id(layout)
@@ -81,7 +81,7 @@ def time_text(time_ms: int) -> str:
         return f"{time_ms} ms"
 
 
-def time_ms_at(log: LogPart, zxid: int) -> int | None:
+def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
     """Return when a txn was proposed, or None if the log does not have it or cannot be read there."""
     try:
         segment = log.segment_at(zxid)
@@ -95,7 +95,7 @@ def time_ms_at(log: LogPart, zxid: int) -> int | None:
 # --- the parts ------------------------------------------------------------------------------------
 
 
-def _open_log(layout: DataDirectory, facts: SourceFacts) -> StoredLog | None:
+def _open_log(layout: DataDirectory, facts: SourceInfo) -> StoredLog | None:
     if not (layout.log / "data.mdb").exists():
         facts.problems.append(
             f"{layout.log}: there is no log. If it is kept elsewhere, name that directory with --log-directory"
@@ -121,7 +121,7 @@ def _open_log(layout: DataDirectory, facts: SourceFacts) -> StoredLog | None:
     return log
 
 
-def _images(layout: DataDirectory, facts: SourceFacts) -> list[tuple[int, Opener]]:
+def _images(layout: DataDirectory, facts: SourceInfo) -> list[tuple[int, Opener]]:
     images: list[tuple[int, Opener]] = []
     checkpoint = layout.tree
     if not checkpoint.exists() and (layout.root / f".{checkpoint.name}.doomed").exists():
@@ -150,15 +150,15 @@ def _images(layout: DataDirectory, facts: SourceFacts) -> list[tuple[int, Opener
     return images
 
 
-def _image_facts(path: Path, kind: str) -> ImageFacts:
+def _image_facts(path: Path, kind: str) -> ImageInfo:
     image = _opened(path, kind)
     try:
         mark, counts = image.mark, image.counts
-        size_bytes = durable_files.bytes_below(path)
+        size_bytes = durable_files.disk_usage_bytes(path)
         znodes, format_version = image.znodes, image.format_version
     finally:
         image.close()
-    return ImageFacts(
+    return ImageInfo(
         kind,
         path,
         mark.zxid,
@@ -183,7 +183,7 @@ def _opened(path: Path, kind: str) -> StoredImage:
 
 
 def _opener(path: Path, kind: str) -> Opener:
-    def opened() -> Image:
+    def opened() -> TreeImage:
         """Open the image. Raises MovedOnError if it has been removed, and StorageError if it is unreadable."""
         try:
             return _opened(path, kind)
@@ -195,7 +195,7 @@ def _opener(path: Path, kind: str) -> Opener:
     return opened
 
 
-def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: SourceFacts) -> StoredLog | None:
+def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: SourceInfo) -> StoredLog | None:
     """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
     checkpoint = facts.checkpoint
     if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc):
@@ -215,9 +215,7 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], facts: S
     return None
 
 
-def _measure(
-    layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], facts: SourceFacts
-) -> None:
+def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], facts: SourceInfo) -> None:
     """Fill in how far back the history reaches, and its size."""
     newest = max(images, key=lambda image: image[0], default=(0, None))[0]
     if log is None:
@@ -235,11 +233,11 @@ def _measure(
         facts.last_time_ms = time_ms_at(log, log.end.zxid)
         facts.committed_zxid = max(newest, _committed_zxid(log), 0 if facts.clean is None else facts.clean.zxid)
     at = sorted({zxid for zxid, _ in images})
-    facts.reach = [Reach(zxid, zxid) for zxid in at if zxid < facts.start.zxid]
+    facts.reach = [ZxidRange(zxid, zxid) for zxid in at if zxid < facts.start.zxid]
     begin = min((zxid for zxid in at if zxid >= facts.start.zxid), default=None)
     if begin is not None:
-        facts.reach.append(Reach(begin, facts.end.zxid))
-    facts.total_bytes = sum(durable_files.bytes_below(root) for root in layout.roots)
+        facts.reach.append(ZxidRange(begin, facts.end.zxid))
+    facts.total_bytes = sum(durable_files.disk_usage_bytes(root) for root in layout.roots)
 
 
 def _committed_zxid(log: StoredLog) -> int:
@@ -263,9 +261,9 @@ def _first_time_ms(log: StoredLog) -> int | None:
     return None if segment is None else time_ms_at(log, segment.first_zxid)
 
 
-def _read_markers(layout: DataDirectory, facts: SourceFacts) -> None:
+def _read_markers(layout: DataDirectory, facts: SourceInfo) -> None:
     try:
-        facts.clean = read_clean_note(layout.clean)
+        facts.clean = read_shutdown_marker(layout.clean)
     except DamageError as error:
         facts.problems.append(str(error))
     facts.holder = holder_of(layout.root)

@@ -6,14 +6,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.storage.checked_json import CleanNote
-from zkstore.storage.facts import Epochs, ForgottenNote
+from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.facts import Epochs, ErasureRecord
 from zkstore.storage.segment_chain import SegmentEnd
 
 _BEGINNING: Final = SegmentEnd(0, 0)
 
 
-class ImageFacts(NamedTuple):
+class ImageInfo(NamedTuple):
     """A summary of a checkpoint or snapshot. `data_bytes` and `ephemerals` are None if the image has no counts."""
 
     kind: str
@@ -28,7 +28,7 @@ class ImageFacts(NamedTuple):
     format_version: int = 1
 
 
-class Reach(NamedTuple):
+class ZxidRange(NamedTuple):
     """An inclusive range of zxids at which the tree can be read."""
 
     first_zxid: int
@@ -36,7 +36,7 @@ class Reach(NamedTuple):
 
 
 @dataclass(slots=True)
-class SourceFacts:
+class SourceInfo:
     """A summary of a data directory, a checkpoint, a snapshot or a backup.
 
     Attributes:
@@ -74,10 +74,10 @@ class SourceFacts:
     epochs: Epochs | None = None
     start: SegmentEnd = _BEGINNING
     end: SegmentEnd = _BEGINNING
-    checkpoint: ImageFacts | None = None
-    snapshots: list[ImageFacts] = field(default_factory=list)
-    reach: list[Reach] = field(default_factory=list)
-    clean: CleanNote | None = None
+    checkpoint: ImageInfo | None = None
+    snapshots: list[ImageInfo] = field(default_factory=list)
+    reach: list[ZxidRange] = field(default_factory=list)
+    clean: ShutdownMarker | None = None
     holder: str = ""
     committed_zxid: int = 0
     first_time_ms: int | None = None
@@ -90,7 +90,7 @@ class SourceFacts:
     made_ms: int | None = None
     unfinished: str = ""
     history_bytes_max: int | None = None
-    forgotten: list[ForgottenNote] = field(default_factory=list)
+    forgotten: list[ErasureRecord] = field(default_factory=list)
     pasts: list[Path] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 

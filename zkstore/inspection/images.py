@@ -14,7 +14,7 @@ from zkstore.model.integers import unpack_int32
 from zkstore.model.record import IMAGE_OVERHEAD, extras_of, image_end
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import image as image_
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import PageFile, Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES, tables
 
@@ -44,9 +44,9 @@ class StoredImage:
             content = self._meta_rows.get(b"mark")
             if content is None:
                 raise UnfinishedImageError("no tree was finished here: it has no mark", where=self._file.path)
-            self.mark: Mark = image_.decode_mark(content, path)
+            self.mark: ImageMark = image_.decode_mark(content, path)
             self.format_version = image_.format_of(content)
-            self.counts: Counts | None = image_.decode_counts(self._meta_rows.get(b"counts"), self.mark)
+            self.counts: TreeCounts | None = image_.decode_counts(self._meta_rows.get(b"counts"), self.mark)
         except BaseException:
             self._file.close()
             raise
@@ -174,8 +174,8 @@ class EmptyImage:
         tree = Tree.new()
         self._rows = sorted(tree.records.items())
         self._records = tree.records
-        self.mark = Mark(0, tree.digest, 0)
-        self.counts: Counts | None = Counts(len(tree.records), tree.data_bytes, 0)
+        self.mark = ImageMark(0, tree.digest, 0)
+        self.counts: TreeCounts | None = TreeCounts(len(tree.records), tree.data_bytes, 0)
 
     def sessions(self) -> dict[int, SessionRecord]:
         return {}

@@ -15,8 +15,8 @@ import msgpack
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.storage import envelope, journal, row_pages, segment_chain
-from zkstore.storage.directory import refuse_unknown
-from zkstore.storage.facts import Epochs, ForgottenNote
+from zkstore.storage.directory import check_format_version
+from zkstore.storage.facts import Epochs, ErasureRecord
 from zkstore.storage.journal_key import Generation, GenerationFile
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
@@ -64,11 +64,11 @@ class StoredLog:
         try:
             self.format_version: int = facts.get(b"format_version", 0)
             if b"format_version" in facts:
-                refuse_unknown(self.format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
+                check_format_version(self.format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
             self.epochs = Epochs(*facts.get(b"epochs", (0, 0)))
             self.committed_epoch: int = facts.get(b"settled_epoch", 0)
             self.start = SegmentEnd(*facts.get(b"start", (0, 0)))
-            self.forgotten = [ForgottenNote(*fields) for fields in facts.get(b"forgotten", ())]
+            self.forgotten = [ErasureRecord(*fields) for fields in facts.get(b"forgotten", ())]
         except TypeError as error:
             raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
         self.ensemble_id: bytes | None = facts.get(b"ensemble_id")

@@ -21,7 +21,7 @@ _NUMBER: Final = itemgetter(0)
 Ranked = list[tuple[int, bytes]]
 """A list of (number to rank by, path)."""
 
-Counting = Callable[[int], None]
+ProgressCounter = Callable[[int], None]
 """Called with how many znodes were read since the last call."""
 
 
@@ -46,7 +46,7 @@ class Rank(StrEnum):
     CHANGES = "changes"
 
 
-def usage(view: View, below: bytes, depth: int, progress: Counting) -> list[Usage]:
+def usage(view: View, below: bytes, depth: int, progress: ProgressCounter) -> list[Usage]:
     """Return the total size of each subtree from `below` down to `depth` levels under it, in path order."""
     totals: dict[bytes, list[int]] = {below: [0, 0]}
     parts = _depth_of(below) + depth + 1
@@ -71,7 +71,7 @@ def usage(view: View, below: bytes, depth: int, progress: Counting) -> list[Usag
     return [Usage(path, *totals[path]) for path in sorted(totals)]
 
 
-def top(view: View, below: bytes, rank: Rank, count: int, progress: Counting) -> list[tuple[bytes, int]]:
+def top(view: View, below: bytes, rank: Rank, count: int, progress: ProgressCounter) -> list[tuple[bytes, int]]:
     """Return the `count` highest-ranking znodes as (path, number), largest first. Ties keep their scan order."""
     ranked = _subtree_sizes(view, below, progress) if rank is Rank.SIZE else _own_numbers(view, below, rank, progress)
     best: Ranked = []
@@ -84,7 +84,7 @@ def top(view: View, below: bytes, rank: Rank, count: int, progress: Counting) ->
     return [(path, number) for number, path in best]
 
 
-def _own_numbers(view: View, below: bytes, rank: Rank, progress: Counting) -> Iterator[Ranked]:
+def _own_numbers(view: View, below: bytes, rank: Rank, progress: ProgressCounter) -> Iterator[Ranked]:
     numbers_of = _OWN_NUMBERS[rank]
     for rows in view.slices(below):
         yield list(zip(numbers_of([record for _, record in rows]), [path for path, _ in rows], strict=True))
@@ -109,7 +109,7 @@ def _changes(records: list[bytes]) -> list[int]:
 _OWN_NUMBERS: Final = {Rank.DATA: _data_bytes, Rank.CHILDREN: _children, Rank.CHANGES: _changes}
 
 
-def _subtree_sizes(view: View, below: bytes, progress: Counting) -> Iterator[Ranked]:
+def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Iterator[Ranked]:
     """Yield the size of each subtree as soon as its last znode has been read.
 
     The descendants of `/a` are contiguous in path order, but need not follow `/a` directly, since `/a-b` sorts in
@@ -157,6 +157,6 @@ def _depth_of(path: bytes) -> int:
     return 0 if path == ROOT else path.count(b"/")
 
 
-def so_far(done: int, total: int | None) -> str:
+def progress_text(done: int, total: int | None) -> str:
     """Format a count for a progress report. Omit the total if it is unknown or has proved too low."""
     return f"{done:,}" if total is None or done > total else f"{done:,} of {total:,}"

@@ -10,7 +10,7 @@ from typing import Final
 from zkstore.errors import StorageError
 from zkstore.model.escaping import quoted
 
-HOW_TO: Final = (
+SYNTAX_HELP: Final = (
     'Write a zxid (0x100000007 or decimal), a time (2026-03-01T14:00, 14:00, "yesterday 14:00"), or "2h ago"'
 )
 
@@ -46,7 +46,7 @@ def zxid_of(text: str) -> int | None:
     return zxid
 
 
-def demand_zxid(text: str) -> int:
+def require_zxid(text: str) -> int:
     """Parse a zxid. Raises StorageError if the text is not one."""
     zxid = zxid_of(text)
     if zxid is None:
@@ -77,7 +77,7 @@ def last_ms_of(text: str, now_ms: int) -> int:
     return time_ms_of(text, now_ms) + (999 if _TO_THE_SECOND.search(text) else 0)
 
 
-def lasting(text: str, now_ms: int) -> str:
+def to_absolute(text: str, now_ms: int) -> str:
     """Convert a relative time, such as "2h ago", to an absolute one. Return other texts unchanged.
 
     Raises StorageError.
@@ -96,7 +96,7 @@ def _lowered(text: str) -> str:
 
 
 def _invalid_time(text: str) -> StorageError:
-    return StorageError(f"{quoted(text)} is not a time or a zxid. {HOW_TO}")
+    return StorageError(f"{quoted(text)} is not a time or a zxid. {SYNTAX_HELP}")
 
 
 def _parse_ago(text: str, now_ms: int) -> datetime | None:

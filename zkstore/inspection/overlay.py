@@ -15,7 +15,7 @@ from typing import Final
 
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError
-from zkstore.inspection.protocols import Image, LogPart
+from zkstore.inspection.protocols import SegmentLog, TreeImage
 from zkstore.model import apply, quota_paths
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
@@ -29,7 +29,7 @@ from zkstore.model.txns import (
     ReconfigTxn,
     Txn,
 )
-from zkstore.storage.image import Counts
+from zkstore.storage.image import TreeCounts
 from zkstore.storage.recovery import DIGESTS_KEPT
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.wire import segment as segments_
@@ -58,8 +58,8 @@ class Overlay:
 
     def __init__(
         self,
-        image: Image,
-        log: LogPart | None,
+        image: TreeImage,
+        log: SegmentLog | None,
         zxid: int,
         step_bytes: int | None = None,
         digests: dict[int, int] | None = None,
@@ -71,20 +71,20 @@ class Overlay:
         self.is_done = True
         self.records: dict[bytes, bytes | None] = {}
         self.sessions: dict[int, SessionRecord] = image.sessions()
-        self.change = Counts(0, 0, 0)
+        self.change = TreeCounts(0, 0, 0)
         self.damage: DamageError | None = None
         if log is not None and zxid > mark.zxid:
             self._apply(image, log, zxid, step_bytes)
         self.paths = sorted(self.records)
 
-    def counts(self, image: Image) -> Counts | None:
+    def counts(self, image: TreeImage) -> TreeCounts | None:
         """Return the counts of the whole tree, or None if the image has none."""
         known = image.counts
         if known is None:
             return None
-        return Counts(*(number + change for number, change in zip(known, self.change, strict=True)))
+        return TreeCounts(*(number + change for number, change in zip(known, self.change, strict=True)))
 
-    def _apply(self, image: Image, log: LogPart, zxid: int, step_bytes: int | None) -> None:
+    def _apply(self, image: TreeImage, log: SegmentLog, zxid: int, step_bytes: int | None) -> None:
         touched, size = _Touched(), 0
         try:
             for segment in log.segments(image.mark.zxid, zxid):
@@ -107,11 +107,11 @@ class Overlay:
             self.damage, self.is_done = error, True
             _roll_back_partial_segment(tree)
         self.digest, self.sessions = tree.digest, tree.sessions
-        self.change = Counts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
+        self.change = TreeCounts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
         self.records.update((path, record) for path, record in tree.records.items() if before.get(path) != record)
         self.records.update((path, None) for path in before if path not in tree.records)
 
-    def _replay(self, tree: Tree, image: Image, log: LogPart, zxid: int) -> None:
+    def _replay(self, tree: Tree, image: TreeImage, log: SegmentLog, zxid: int) -> None:
         """Replay the log onto the tree, and track the progress in `zxid` and `txns`. Raises DamageError."""
         mark = image.mark
         digests = self.digests
@@ -172,7 +172,7 @@ class _Touched:
             return
         self._paths.add(txn.path)
 
-    def read(self, image: Image) -> dict[bytes, bytes]:
+    def read(self, image: TreeImage) -> dict[bytes, bytes]:
         """Return the records of those paths that exist in the image. Raises DamageError and MovedOnError."""
         paths = sorted(self._paths | self._subtrees)
         records, size = {}, 0
@@ -205,8 +205,8 @@ def _roll_back_partial_segment(tree: Tree) -> None:
             tree.records[path] = record
 
 
-def _counts(tree: Tree) -> Counts:
-    return Counts(len(tree.records), tree.data_bytes, sum(map(len, tree.ephemerals.values())))
+def _counts(tree: Tree) -> TreeCounts:
+    return TreeCounts(len(tree.records), tree.data_bytes, sum(map(len, tree.ephemerals.values())))
 
 
 def _damage(message: str, zxid: int) -> DamageError:

@@ -8,14 +8,14 @@ from typing import Protocol
 from zkstore.errors import DamageError
 from zkstore.model.tree import SessionRecord
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.wire.segment import Segment
 
 
-class Image(Protocol):
+class TreeImage(Protocol):
     """A whole tree at the zxid of its mark.
 
     Every read may raise DamageError, and MovedOnError if a running server has overwritten the data.
@@ -26,11 +26,11 @@ class Image(Protocol):
         """The name for messages, such as "checkpoint" or "snapshot of 0x100000007"."""
 
     @property
-    def mark(self) -> Mark:
+    def mark(self) -> ImageMark:
         """The image's zxid, digest and log CRC."""
 
     @property
-    def counts(self) -> Counts | None:
+    def counts(self) -> TreeCounts | None:
         """The size of the tree, or None if the image does not store it."""
 
     def sessions(self) -> dict[int, SessionRecord]:
@@ -56,7 +56,7 @@ class Image(Protocol):
         """Close the image's files."""
 
 
-class LogPart(Protocol):
+class SegmentLog(Protocol):
     """A read-only log of segments in zxid order. Every read may raise DamageError."""
 
     @property

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError
 from zkstore.inspection.overlay import Overlay
-from zkstore.inspection.protocols import Image, LogPart
+from zkstore.inspection.protocols import SegmentLog, TreeImage
 from zkstore.model.tree import SessionRecord
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 
@@ -26,7 +26,7 @@ STEP_BYTES: Final = 16 << 20
 _CACHE_KIB: Final = 32 << 10
 
 
-class Destination(NamedTuple):
+class ReplayResult(NamedTuple):
     """The zxid that a replay reached, the tree's digest there, and the damage that stopped it early, if any."""
 
     zxid: int
@@ -34,7 +34,7 @@ class Destination(NamedTuple):
     damage: DamageError | None
 
 
-def roll_forward(image: Image, log: LogPart | None, zxid: int, step_bytes: int = STEP_BYTES) -> Destination:
+def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes: int = STEP_BYTES) -> ReplayResult:
     """Replay the log from `image` up to `zxid`.
 
     Raises DamageError and MovedOnError for the image, and OSError if there is no space for the temporary file.
@@ -45,7 +45,7 @@ def roll_forward(image: Image, log: LogPart | None, zxid: int, step_bytes: int =
             while True:
                 step = Overlay(rolled, log, zxid, step_bytes, digests)
                 if step.is_done:
-                    return Destination(step.zxid, step.digest, step.damage)
+                    return ReplayResult(step.zxid, step.digest, step.damage)
                 rolled.take(step)
         except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
             trouble = f"there is no room for temporary files there ({error}); name a directory that has some"
@@ -55,9 +55,9 @@ def roll_forward(image: Image, log: LogPart | None, zxid: int, step_bytes: int =
 class _RolledImage:
     """An image plus the changes so far, kept in SQLite. It implements what an overlay needs of a `TreeImage`."""
 
-    counts: Counts | None = None
+    counts: TreeCounts | None = None
 
-    def __init__(self, image: Image) -> None:
+    def __init__(self, image: TreeImage) -> None:
         self._image = image
         self.mark, self.name = image.mark, image.name
         self._sessions = image.sessions()
@@ -68,7 +68,7 @@ class _RolledImage:
 
     def take(self, step: Overlay) -> None:
         """Add the changes of a finished step."""
-        self.mark, self._sessions = Mark(step.zxid, step.digest, step.crc), step.sessions
+        self.mark, self._sessions = ImageMark(step.zxid, step.digest, step.crc), step.sessions
         self._changed.executemany("REPLACE INTO changed VALUES (?, ?)", step.records.items())
         self._changed.commit()
 

@@ -18,7 +18,7 @@ from zkstore.wire import segment as segments_
 PATHS_MAX: Final = 1000
 
 
-class LeftOut(NamedTuple):
+class LostTxns(NamedTuple):
     """The txns after the salvaged tree, which are lost.
 
     Attributes:
@@ -69,7 +69,7 @@ def views(source: Source) -> Iterator[View]:
                 yield view
 
 
-def left_out(source: Source, saved_zxid: int) -> LeftOut:
+def left_out(source: Source, saved_zxid: int) -> LostTxns:
     """Summarise what the source holds after `saved_zxid`."""
     paths: set[bytes] = set()
     segments = txns = last_zxid = 0
@@ -91,7 +91,7 @@ def left_out(source: Source, saved_zxid: int) -> LeftOut:
     shown = sorted(paths)
     damage = list(dict.fromkeys([*source.info.problems, *map(str, source.damage)]))
     first_zxid = saved_zxid + 1 if last_zxid > saved_zxid else 0
-    return LeftOut(
+    return LostTxns(
         first_zxid,
         last_zxid if first_zxid else 0,
         segments,

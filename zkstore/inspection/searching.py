@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkstore.errors import StorageError
-from zkstore.inspection.measuring import Counting
+from zkstore.inspection.measuring import ProgressCounter
 from zkstore.inspection.view import View
 from zkstore.model.integers import unpack_int32
 from zkstore.model.paths import name_of
@@ -43,7 +43,7 @@ def data_matcher(pattern: str, *, is_fixed: bool = False, ignores_case: bool = F
 
 
 def find(
-    view: View, below: bytes, after: bytes | None, matches: Matches, progress: Counting
+    view: View, below: bytes, after: bytes | None, matches: Matches, progress: ProgressCounter
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield (path, record) for each znode whose path matches."""
     for rows in view.slices(below, after):
@@ -54,7 +54,7 @@ def find(
 
 
 def grep(
-    view: View, below: bytes, after: bytes | None, matches: Matches, progress: Counting
+    view: View, below: bytes, after: bytes | None, matches: Matches, progress: ProgressCounter
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield (path, record) for each znode whose data matches."""
     for rows in view.slices(below, after):

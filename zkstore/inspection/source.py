@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.inspection import backup_file, directory_facts, moments
-from zkstore.inspection.facts import SourceFacts
+from zkstore.inspection.facts import SourceInfo
 from zkstore.inspection.origins import OriginNotes
-from zkstore.inspection.protocols import LogPart
+from zkstore.inspection.protocols import SegmentLog
 from zkstore.inspection.source_kind import SourceKind, recognise
 from zkstore.inspection.view import Opener, View
 from zkstore.model import zxid as zxids
@@ -29,7 +29,7 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 if TYPE_CHECKING:
-    from zkstore.inspection.roll_forward import Destination
+    from zkstore.inspection.roll_forward import ReplayResult
 
 _READ_AHEAD_MAX = 64
 _CLOCK_SKEW_MS = 60_000
@@ -51,11 +51,11 @@ def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
 def _open(path: Path, log_directory: Path | None) -> Source:
     kind, place = recognise(path, backup_file.MAGIC, log_directory)
     if kind is SourceKind.IMAGE:
-        return Source(*directory_facts.of_image(place))
+        return Source(*directory_facts.open_image(place))
     if kind is SourceKind.BACKUP:
-        facts, images, log = backup_file.of_backup(place)
+        facts, images, log = backup_file.open_backup(place)
         return Source(facts, images, log, (lambda: None) if log is None else log.close)
-    return Source(*directory_facts.of_directory(place, log_directory))
+    return Source(*directory_facts.open_directory(place, log_directory))
 
 
 class Source:
@@ -67,7 +67,7 @@ class Source:
     """
 
     def __init__(
-        self, facts: SourceFacts, images: list[tuple[int, Opener]], log: LogPart | None, close: Callable[[], None]
+        self, facts: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
     ) -> None:
         self.info = facts
         self.damage: list[DamageError] = []
@@ -127,7 +127,7 @@ class Source:
             self._views.append(view)
             yield view
 
-    def replay(self, begin_zxid: int, end_zxid: int) -> Destination:
+    def replay(self, begin_zxid: int, end_zxid: int) -> ReplayResult:
         """Replay the log from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
         from zkstore.inspection.roll_forward import roll_forward  # It imports sqlite3, which few callers need.
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DirectoryUnusableError
-from zkstore.storage.directory import DataDirectory, has_apaches_data, locate
-from zkstore.storage.durable_files import refuse_lost_link
+from zkstore.storage.directory import DataDirectory, has_apache_data, locate
+from zkstore.storage.durable_files import reject_dangling_link
 
 _APACHE_FILES: Final = {
     b"ZKSN": "a snapshot of an Apache ZooKeeper server",
@@ -55,7 +55,7 @@ def recognise(path: Path, backup_magic: bytes | None, log_directory: Path | None
         raise DirectoryUnusableError(
             f"cannot be read: {error.strerror}", where=path, advice="Check its owner and mode"
         ) from error
-    refuse_lost_link(path)
+    reject_dangling_link(path)
     near = next((parent for parent in path.absolute().parents if parent.is_dir()), Path("/"))
     advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
     raise DirectoryUnusableError("there is no such file or directory", where=path, advice=advice)
@@ -72,7 +72,7 @@ def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path
                 path, "this is the log of a data directory", f"Name the directory itself: {path.absolute().parent}"
             )
         return SourceKind.IMAGE, path
-    if has_apaches_data(path):
+    if has_apache_data(path):
         raise _unusable(
             path, "this directory holds the data of an Apache ZooKeeper server (version-2/)", _IMPORT_ADVICE
         )

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgpack
 
-from zkstore.inspection.measuring import Counting
+from zkstore.inspection.measuring import ProgressCounter
 from zkstore.inspection.origins import OriginNotes
 from zkstore.inspection.source import Source
 from zkstore.model.paths import CONFIG, ROOT
@@ -34,7 +34,7 @@ from zkstore.model.txns import (
     paths_of,
 )
 
-NAMES: Final = {
+TXN_TYPE_NAMES: Final = {
     CREATE_SESSION: "createSession",
     CLOSE_SESSION: "closeSession",
     CREATE: "create",
@@ -50,7 +50,7 @@ NAMES: Final = {
 _PROGRESS_INTERVAL: Final = 4096
 
 
-def listed(
+def list_txns(
     source: Source,
     after_zxid: int,
     up_to_zxid: int,
@@ -58,7 +58,7 @@ def listed(
     path: bytes | None = None,
     session_id: int | None = None,
     origins: OriginNotes | None = None,
-    progress: Counting,
+    progress: ProgressCounter,
 ) -> Iterator[tuple[int, Txn]]:
     """Yield the txns after `after_zxid`, filtered by the subtree `path` and by `session_id`.
 
@@ -93,7 +93,7 @@ def fields_of(txn: Txn) -> dict[str, Any]:
     if isinstance(txn, SetAclTxn):
         return {"path": txn.path, "acl": txn.acl, "version": txn.aversion}
     if isinstance(txn, MultiTxn):
-        return {"changes": [{"type": NAMES[part.kind], **fields_of(part)} for part in txn.changes]}
+        return {"changes": [{"type": TXN_TYPE_NAMES[part.kind], **fields_of(part)} for part in txn.changes]}
     if isinstance(txn, CreateSessionTxn):
         return {"timeout_ms": txn.timeout_ms}
     if isinstance(txn, CloseSessionTxn):

@@ -17,14 +17,14 @@ from zkstore.checksum import crc32
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.inspection.images import StoredImage
 from zkstore.inspection.overlay import Overlay
-from zkstore.inspection.protocols import Image, LogPart
+from zkstore.inspection.protocols import SegmentLog, TreeImage
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, session_digest
-from zkstore.storage.image import Counts
+from zkstore.storage.image import TreeCounts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 
-Opener = Callable[[], Image]
+Opener = Callable[[], TreeImage]
 """Opens a tree image. Each call opens it again."""
 
 _FEW_LEAVES: Final = 4
@@ -46,7 +46,7 @@ class View:
     """
 
     def __init__(
-        self, bases: Sequence[Opener], log: LogPart | None, zxid: int, damage: list[DamageError] | None = None
+        self, bases: Sequence[Opener], log: SegmentLog | None, zxid: int, damage: list[DamageError] | None = None
     ) -> None:
         self.damage: list[DamageError] = [] if damage is None else damage
         self._bases = list(bases)
@@ -57,7 +57,7 @@ class View:
             self.damage.append(self.overlay.damage)
 
     @property
-    def counts(self) -> Counts | None:
+    def counts(self) -> TreeCounts | None:
         """The size of the tree, or None if the image does not store it. Use `count` in that case."""
         return self.overlay.counts(self.base)
 
@@ -68,7 +68,7 @@ class View:
             return self.base.znodes + self.overlay.change.znodes
         return None if self.counts is None else self.counts.znodes
 
-    def count(self) -> Counts:
+    def count(self) -> TreeCounts:
         """Compute the size of the tree by reading all of it."""
         znodes = data_bytes = ephemerals = 0
         for rows in self.slices():
@@ -78,7 +78,7 @@ class View:
                 data_bytes += len(path) + end - 4
                 owner = record[end + 44 : end + 52]  # ephemeral_owner, in the Stat that follows the data
                 ephemerals += owner != b"\0\0\0\0\0\0\0\0"
-        return Counts(znodes, data_bytes, ephemerals)
+        return TreeCounts(znodes, data_bytes, ephemerals)
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None if it does not exist. Raises DamageError if it cannot be read."""
@@ -223,7 +223,7 @@ class View:
             bases = bases[1:]
         return False
 
-    def _first_base(self, zxid: int) -> tuple[Image, Overlay]:
+    def _first_base(self, zxid: int) -> tuple[TreeImage, Overlay]:
         for number, opener in enumerate(self._bases):
             attempt = self._try_base(opener, zxid, is_short_allowed=True)
             if attempt is not None:
@@ -242,7 +242,9 @@ class View:
             + "".join(f". {error}" for error in self.damage[:3])
         )
 
-    def _try_base(self, opener: Opener, zxid: int, *, is_short_allowed: bool = False) -> tuple[Image, Overlay] | None:
+    def _try_base(
+        self, opener: Opener, zxid: int, *, is_short_allowed: bool = False
+    ) -> tuple[TreeImage, Overlay] | None:
         for _ in range(_ATTEMPTS):
             try:
                 image = opener()

@@ -41,7 +41,7 @@ _ARRAY_OF_5: Final = 0x95
 _ARRAY_OF_6: Final = 0x96
 
 
-class What(Enum):
+class ChangeKind(Enum):
     """The kind of change to a znode."""
 
     FOUND = "found"  # The znode already existed at the start of the history.
@@ -53,7 +53,7 @@ class What(Enum):
     CHILD_DELETED = "child deleted"
 
 
-class Version(NamedTuple):
+class ZnodeVersion(NamedTuple):
     """One change to a znode.
 
     Attributes:
@@ -74,7 +74,7 @@ class Version(NamedTuple):
     zxid: int
     time_ms: int | None
     session_id: int
-    what: What
+    what: ChangeKind
     czxid: int
     version: int
     data: bytes | None = None
@@ -88,7 +88,7 @@ class Version(NamedTuple):
     child: bytes = b""
 
 
-class SessionLife(NamedTuple):
+class SessionLifetime(NamedTuple):
     """When a session was opened and closed. A field is 0 or None if the log does not have that event."""
 
     session_id: int
@@ -123,14 +123,14 @@ def versions(
     *,
     has_children: bool = False,
     origins: OriginNotes | None = None,
-) -> Iterator[Version]:
+) -> Iterator[ZnodeVersion]:
     """Yield all changes to a znode, oldest first. With `has_children`, include created and deleted children.
 
     `origins` must be as of `history_start`, and is updated along the way. Yields nothing if the znode never existed.
     Raises StorageError if no tree can be read.
     """
     end = source.info.end.zxid if up_to_zxid is None else up_to_zxid
-    begin = begin_of(source)
+    begin = history_start(source)
     if end < begin:
         raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} is before that")
     znode = None
@@ -139,8 +139,8 @@ def versions(
         znode = _state_of(record)
         stat = records_.stat_of(record)
         time_ms = stat.mtime_ms if stat.mzxid else None
-        yield Version(
-            stat.mzxid, time_ms, 0, What.FOUND, stat.czxid, stat.version, znode.data, None, znode.acl, OPEN_ACL,
+        yield ZnodeVersion(
+            stat.mzxid, time_ms, 0, ChangeKind.FOUND, stat.czxid, stat.version, znode.data, None, znode.acl, OPEN_ACL,
             znode.owner,
         )  # fmt: skip
     needle = _needle(path, has_children=has_children)
@@ -149,7 +149,7 @@ def versions(
             version = _version(zxid, txn, operation, znode)
             if version is None:
                 continue
-            if version.what is What.DELETED:
+            if version.what is ChangeKind.DELETED:
                 znode = None
             else:
                 znode = _ZnodeState(version.czxid, version.version, version.data, version.acl, version.owner)
@@ -158,16 +158,18 @@ def versions(
             yield from _children(zxid, txn, path, znode)
 
 
-def begin_of(source: Source) -> int:
+def history_start(source: Source) -> int:
     """Return the oldest zxid from which the log can be replayed. Raises StorageError if no tree can be read."""
     if not source.info.reach:
         raise StorageError("nothing can be seen here", where=source.info.path)
     return source.info.reach[-1].first_zxid
 
 
-def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | None = None) -> dict[int, SessionLife]:
+def session_lifetimes(
+    source: Source, session_ids: Collection[int], origins: OriginNotes | None = None
+) -> dict[int, SessionLifetime]:
     """Return what the log says about these sessions. `origins` must be new, and is fed all segments."""
-    by_session = {session_id: SessionLife(session_id) for session_id in session_ids if session_id}
+    by_session = {session_id: SessionLifetime(session_id) for session_id in session_ids if session_id}
     needles = [
         bytes((array, kind)) + msgpack.packb(session_id)
         for session_id in by_session
@@ -193,7 +195,7 @@ def lives(source: Source, session_ids: Collection[int], origins: OriginNotes | N
 # --- internals ----------------------------------------------------------------------------------------
 
 
-def _track_lifetimes(by_session: dict[int, SessionLife], txns: Iterable[tuple[int, Txn]]) -> None:
+def _track_lifetimes(by_session: dict[int, SessionLifetime], txns: Iterable[tuple[int, Txn]]) -> None:
     for zxid, txn in txns:
         life = by_session.get(txn.session_id)
         if life is None:
@@ -231,10 +233,12 @@ def _operations(txn: Txn, path: bytes) -> Iterator[_Operation]:
         yield _Operation(txn, 0, 0)
 
 
-def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | None) -> Version | None:
+def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | None) -> ZnodeVersion | None:
     """Return the version that an operation produces, or None if the znode is missing because of earlier damage."""
     change = operation.txn
-    base = Version(zxid, txn.time_ms, txn.session_id, What.CREATED, zxid, 0, part=operation.part, parts=operation.parts)
+    base = ZnodeVersion(
+        zxid, txn.time_ms, txn.session_id, ChangeKind.CREATED, zxid, 0, part=operation.part, parts=operation.parts
+    )
     if isinstance(change, CreateTxn):
         acl = OPEN_ACL if change.acl is None else tuple(Acl(*entry) for entry in change.acl)
         return base._replace(data=change.data, acl=acl, owner=_session_of(change.owner))
@@ -245,12 +249,12 @@ def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | N
         acl_was=before.acl, owner=before.owner,
     )  # fmt: skip
     if isinstance(change, SetDataTxn):
-        return base._replace(what=What.DATA, data=change.data, version=change.version)
+        return base._replace(what=ChangeKind.DATA, data=change.data, version=change.version)
     if isinstance(change, ReconfigTxn):
-        return base._replace(what=What.DATA, data=change.data, version=-1)  # the same as in `apply.reconfig`
+        return base._replace(what=ChangeKind.DATA, data=change.data, version=-1)  # the same as in `apply.reconfig`
     if isinstance(change, SetAclTxn):
-        return base._replace(what=What.ACL, acl=tuple(Acl(*entry) for entry in change.acl))
-    return base._replace(what=What.DELETED, data=None, ends_session=isinstance(change, CloseSessionTxn))
+        return base._replace(what=ChangeKind.ACL, acl=tuple(Acl(*entry) for entry in change.acl))
+    return base._replace(what=ChangeKind.DELETED, data=None, ends_session=isinstance(change, CloseSessionTxn))
 
 
 def _session_of(owner: int) -> int:
@@ -258,7 +262,7 @@ def _session_of(owner: int) -> int:
     return 0 if owner == records_.CONTAINER_OWNER or records_.ttl_ms_of(owner) is not None else owner
 
 
-def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> Iterator[Version]:
+def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> Iterator[ZnodeVersion]:
     if znode is None:
         return
     parts = parts_of(txn)
@@ -269,10 +273,10 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
             paths = part.paths
         else:
             continue
-        what = What.CHILD_CREATED if isinstance(part, CreateTxn) else What.CHILD_DELETED
+        what = ChangeKind.CHILD_CREATED if isinstance(part, CreateTxn) else ChangeKind.CHILD_DELETED
         for child in paths:
             if child != ROOT and parent_of(child) == path:
-                yield Version(
+                yield ZnodeVersion(
                     zxid, txn.time_ms, txn.session_id, what, znode.czxid, znode.version, znode.data, znode.data,
                     znode.acl, znode.acl, znode.owner, number if len(parts) > 1 else 0,
                     len(parts) if len(parts) > 1 else 0, isinstance(part, CloseSessionTxn),
@@ -284,26 +288,26 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
 
 
 _ASPECTS: Final = {
-    What.DATA: "data",
-    What.ACL: "acl",
-    What.DELETED: "deleted",
-    What.CHILD_CREATED: "children",
-    What.CHILD_DELETED: "children",
+    ChangeKind.DATA: "data",
+    ChangeKind.ACL: "acl",
+    ChangeKind.DELETED: "deleted",
+    ChangeKind.CHILD_CREATED: "children",
+    ChangeKind.CHILD_DELETED: "children",
 }
 
 
-def blame(versions: Iterable[Version]) -> dict[str, Version]:
+def blame(versions: Iterable[ZnodeVersion]) -> dict[str, ZnodeVersion]:
     """Return the last change to each aspect of a znode: "created", "data", "acl", "children" and "deleted".
 
     A znode that predates the history has "found" instead of "created". Changes to an earlier znode at the same path are
     dropped once the path is created again.
     """
-    by_aspect: dict[str, Version] = {}
+    by_aspect: dict[str, ZnodeVersion] = {}
     for version in versions:
-        if version.what is What.FOUND:
+        if version.what is ChangeKind.FOUND:
             by_aspect = {"found": version}
             continue
-        if version.what is What.CREATED:
+        if version.what is ChangeKind.CREATED:
             by_aspect = {"created": version, "data": version}
         else:
             by_aspect[_ASPECTS[version.what]] = version

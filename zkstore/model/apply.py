@@ -19,7 +19,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import hex_text, pack_int32
 from zkstore.model.late_counts import LONG_BYTES
 from zkstore.model.paths import CONFIG, ROOT, parent_of
-from zkstore.model.quota_paths import QUOTA_ROOT, is_zookeepers
+from zkstore.model.quota_paths import QUOTA_ROOT, is_reserved
 from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.stat import STAT, STAT_BYTES
 from zkstore.model.tree import SessionRecord, Tree
@@ -74,12 +74,12 @@ def create(tree: Tree, zxid: int, txn: CreateFields) -> bytes:
     return record
 
 
-def siblings_under(tree: Tree, parent: bytes) -> Siblings | None:
+def create_batch_under(tree: Tree, parent: bytes) -> CreateBatch | None:
     """Return a batch for creating children of `parent`, or None if they could affect or define a quota."""
-    return None if tree.quotas or is_zookeepers(parent) else Siblings(tree, parent)
+    return None if tree.quotas or is_reserved(parent) else CreateBatch(tree, parent)
 
 
-class Siblings:
+class CreateBatch:
     """A batch of consecutive creates under one parent, whose Stat is updated only once, by `finish`.
 
     The znodes must have the open ACL and no owner. This is faster than `create`, and the parent's data is copied only
@@ -213,14 +213,14 @@ def apply_segment(tree: Tree, first_zxid: int, txns: Sequence[Txn]) -> None:
     """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
     tree.late_counts.begin()
-    siblings: Siblings | None = None  # the current batch of creates, not yet counted by their parent
+    siblings: CreateBatch | None = None  # the current batch of creates, not yet counted by their parent
     for zxid, txn in enumerate(txns, first_zxid):
         if type(txn) is CreateTxn and txn[0] == CREATE and txn[6] is None and not txn[7]:
             parent = parent_of(txn[4])
             if siblings is None or parent != siblings.parent:
                 if siblings is not None:
                     siblings.finish()
-                siblings = siblings_under(tree, parent)
+                siblings = create_batch_under(tree, parent)
             if siblings is not None:
                 siblings.create(zxid, txn)
                 tree.zxid = zxid

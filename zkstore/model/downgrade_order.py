@@ -19,28 +19,28 @@ DOWNGRADE: Final = b"/zookeeper/downgrade"
 ORDER: Final = DOWNGRADE + b"/order"
 
 
-class DowngradeOrder(NamedTuple):
+class DowngradeRequest(NamedTuple):
     """Who requested the downgrade, and the obstacles to it. `hindrances` is None until a leader has checked."""
 
     who: str
     hindrances: tuple[str, ...] | None = None
 
 
-def encode(order: DowngradeOrder) -> bytes:
+def encode(order: DowngradeRequest) -> bytes:
     """Encode the request as its znode's data."""
     return json.dumps(order._asdict(), ensure_ascii=False).encode("utf-8", "replace")
 
 
-def decode(data: bytes | None) -> DowngradeOrder:
+def decode(data: bytes | None) -> DowngradeRequest:
     """Decode a request, ignoring fields from later versions. Raises ValueError if it is malformed."""
     value = json.loads(data or b"")
     if not isinstance(value, dict):
         raise ValueError("not an object")
     listed = value.get("hindrances")
-    return DowngradeOrder(str(value.get("who")), None if listed is None else tuple(map(str, listed)))
+    return DowngradeRequest(str(value.get("who")), None if listed is None else tuple(map(str, listed)))
 
 
-def find(tree: Tree) -> DowngradeOrder | None:
+def find(tree: Tree) -> DowngradeRequest | None:
     """Return the active downgrade request in a tree, if any."""
     record = tree.records.get(ORDER)
     if record is None or tree.acl(ORDER) != SUPER_ACL:
@@ -48,4 +48,4 @@ def find(tree: Tree) -> DowngradeOrder | None:
     try:
         return decode(data_of(record))
     except (ValueError, TypeError, RecursionError):
-        return DowngradeOrder("somebody")  # written by hand or by a later version
+        return DowngradeRequest("somebody")  # written by hand or by a later version

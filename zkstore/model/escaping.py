@@ -24,7 +24,7 @@ MESSAGE_CHARACTERS_MAX: Final = 4_000
 """The limit for a whole message, which may contain several user-supplied values."""
 
 
-def cut(text: str, characters_max: int = _SHOWN_CHARACTERS_MAX) -> str:
+def shorten(text: str, characters_max: int = _SHOWN_CHARACTERS_MAX) -> str:
     """Shorten text by removing its middle. The end is kept, because it holds a path's name or a message's advice."""
     if len(text) <= characters_max:
         return text
@@ -36,25 +36,25 @@ def quoted(value: object) -> str:
     """Return a shortened `repr` of a value of any length or depth."""
     if isinstance(value, int) and value.bit_length() > _SHOWN_CHARACTERS_MAX:  # Python refuses to print huge integers.
         return f"a number of {value.bit_length():,} bits"
-    return cut(reprlib.repr(value) if isinstance(value, (list, tuple, dict)) else repr(value))
+    return shorten(reprlib.repr(value) if isinstance(value, (list, tuple, dict)) else repr(value))
 
 
-def on_a_line(text: str) -> str:
+def escape_line(text: str) -> str:
     """Escape text so that it takes exactly one line."""
     return _escaped(text, _ON_A_LINE)
 
 
-def without_controls(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escape only control characters. This is for programs, which search for names as they are."""
     return _escaped(text, _CONTROL)
 
 
-def in_lines(text: str, *, has_colours: bool = False) -> str:
+def escape_lines(text: str, *, has_colours: bool = False) -> str:
     """Escape multi-line text, keeping tabs and newlines. With `has_colours`, keep zkstore's own colour codes too."""
     return text if text.isprintable() else (_BESIDE_COLOURS if has_colours else _IN_LINES).sub(_code, text)
 
 
-def in_json(text: str) -> str:
+def escape_json(text: str) -> str:
     """Escape the unsafe characters in JSON text without changing its meaning."""
     return _IN_LINES.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.model import record as records_
 from zkstore.model.acl import ALL, Acl
-from zkstore.model.forgetting import SCRATCH, Wanted
+from zkstore.model.forgetting import SCRATCH, ForgetTarget
 from zkstore.model.paths import join
 from zkstore.model.tree import Tree
 
@@ -24,14 +24,14 @@ FORGOTTEN: Final = b"/zookeeper/forgotten"
 SUPER_ACL: Final = (Acl(ALL, "super", ""),)
 
 
-class ForgetOrder(NamedTuple):
+class ForgetRequest(NamedTuple):
     """The znodes whose history is to be erased, a description of the requester, and the time of the request.
 
     Versions superseded by `zxid`, the request's own txn, are erased. An offline request has zxid 0, and erases as much
     as possible.
     """
 
-    wanted: Wanted
+    wanted: ForgetTarget
     who: str
     time_ms: int
     zxid: int = 0
@@ -39,7 +39,7 @@ class ForgetOrder(NamedTuple):
 
 
 class ForgetReport(NamedTuple):
-    """One server's result; see `storage.forgetting.Forgotten`. With `is_alone`, there are no other reports."""
+    """One server's result; see `storage.forgetting.ForgetResult`. With `is_alone`, there are no other reports."""
 
     versions: int = 0
     was_there: bool = True
@@ -58,7 +58,7 @@ def scratch_of(name: str) -> bytes:
     return SCRATCH + name.encode()
 
 
-def encode(wanted: Wanted, who: str) -> bytes:
+def encode(wanted: ForgetTarget, who: str) -> bytes:
     """Encode a request as its znode's data."""
     value = {"path": wanted.path.decode(), "with_subtree": wanted.with_subtree, "who": who}
     return json.dumps(value, ensure_ascii=False).encode()
@@ -76,7 +76,7 @@ def decode_report(data: bytes | None) -> ForgetReport:
     return report._replace(still_there=tuple(report.still_there), copies=tuple(report.copies))
 
 
-def orders(tree: Tree, after_zxid: int = 0) -> list[ForgetOrder]:
+def find_requests(tree: Tree, after_zxid: int = 0) -> list[ForgetRequest]:
     """Return the requests created after `after_zxid`, oldest first."""
     orders = []
     for path in tree.children.get(FORGOTTEN, ()):
@@ -86,9 +86,9 @@ def orders(tree: Tree, after_zxid: int = 0) -> list[ForgetOrder]:
             continue
         try:
             value = _object(records_.data_of(record))
-            wanted = Wanted(str(value["path"]).encode(), bool(value["with_subtree"]))
+            wanted = ForgetTarget(str(value["path"]).encode(), bool(value["with_subtree"]))
             orders.append(
-                ForgetOrder(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, path.rpartition(b"/")[2].decode())
+                ForgetRequest(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, path.rpartition(b"/")[2].decode())
             )
         except (ValueError, LookupError, RecursionError):
             continue  # written by hand or by a later version

@@ -34,12 +34,12 @@ _OWN: Final = b"/zookeeper"
 _BEFORE: Final = 0
 
 
-def stand_in(data: bytes) -> bytes:
+def placeholder(data: bytes) -> bytes:
     """Return the placeholder that replaces `data`."""
     return _PLACEHOLDER[: len(data)].ljust(len(data), b".")
 
 
-class Wanted(NamedTuple):
+class ForgetTarget(NamedTuple):
     """The target of an erasure: one znode, and optionally its subtree.
 
     Znodes under /zookeeper are never erased, because other state depends on their data.
@@ -59,7 +59,7 @@ class Wanted(NamedTuple):
         return self.path in content or SCRATCH in content
 
 
-class PastVersions:
+class SupersededVersions:
     """Scans a log, oldest txn first, to find the versions that are superseded at `as_of_zxid`.
 
     Attributes:
@@ -69,7 +69,7 @@ class PastVersions:
         last_zxid: The zxid of the last change to a covered znode.
     """
 
-    def __init__(self, wanted: Wanted, as_of_zxid: int) -> None:
+    def __init__(self, wanted: ForgetTarget, as_of_zxid: int) -> None:
         self.wanted = wanted
         self.as_of_zxid = as_of_zxid
         self.count = self.scratches = self.last_zxid = 0
@@ -84,7 +84,7 @@ class PastVersions:
         """Record a znode's state before the first scanned txn."""
         data, zxid = records_.data_of(record), records_.stat_of(record).mzxid
         self._newest[path] = (zxid, 0)
-        if data and data != stand_in(data):
+        if data and data != placeholder(data):
             self._live[path] = (zxid, hash(data))
 
     def scan(self, zxid: int, txn: Txn) -> None:
@@ -103,7 +103,7 @@ class PastVersions:
                 self._end(path, live, zxid)
             self.last_zxid = zxid
             self._newest[path] = None if isinstance(change, DeleteTxn) else (zxid, part)
-            if not isinstance(change, DeleteTxn) and change.data and change.data != stand_in(change.data):
+            if not isinstance(change, DeleteTxn) and change.data and change.data != placeholder(change.data):
                 self._live[path] = (zxid, hash(change.data))
 
     def finish(self) -> None:
@@ -148,7 +148,7 @@ class PastVersions:
         stat, data, newest = records_.stat_of(record), records_.data_of(record), self._newest[path]
         if not data or stat.mzxid > self.as_of_zxid or (newest is not None and newest[0] == stat.mzxid):
             return record
-        return records_.with_data_of_same_length(record, stand_in(data))
+        return records_.with_data_of_same_length(record, placeholder(data))
 
     def _end(self, path: bytes, live: tuple[int, int], zxid: int) -> None:
         since_zxid, data = live
@@ -163,7 +163,7 @@ class PastVersions:
     def _without(self, zxid: int, part: int, change: Change) -> Change:
         if not isinstance(change, CreateTxn | SetDataTxn) or not change.data or change.path not in self._newest:
             return change
-        data = stand_in(change.data)
+        data = placeholder(change.data)
         return (
             change if data == change.data or self._newest[change.path] == (zxid, part) else change._replace(data=data)
         )

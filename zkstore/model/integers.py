@@ -27,7 +27,7 @@ def hex_text(number: int) -> str:
     return f"{number & 0xFFFFFFFFFFFFFFFF:#x}"
 
 
-def whole_of(given: object, name: str, least: int = INT32_MIN, most: int = INT32_MAX) -> int:
+def parse_int(given: object, name: str, least: int = INT32_MIN, most: int = INT32_MAX) -> int:
     """Parse a bounded integer from JSON or text: 3, 3.0 or "3". Raises a ValueError that mentions `name`."""
     number = given
     if (isinstance(given, str) and _WHOLE.fullmatch(given)) or (isinstance(given, float) and given.is_integer()):
@@ -38,7 +38,7 @@ def whole_of(given: object, name: str, least: int = INT32_MIN, most: int = INT32
     return number
 
 
-def long_of(given: object) -> int:
+def parse_long(given: object) -> int:
     """Parse a zxid or session id as a signed integer, from a number, 0x text or decimal text. Raises ValueError.
 
     Hexadecimal without 0x is rejected, because 100000009 would silently be read as decimal while 10000000a would not.

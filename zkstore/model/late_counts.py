@@ -17,7 +17,7 @@ LONG_BYTES: Final = 4096
 """The record size above which updates are deferred. Copying a smaller record costs no more than deferring."""
 
 
-class LateCounts:
+class DeferredCounts:
     """The child changes that have not been written to their parents' records yet.
 
     Attributes:

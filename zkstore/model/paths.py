@@ -60,7 +60,7 @@ def check(path: bytes) -> None:
         raise BadArgumentsError(path)
 
 
-def flaw(path: bytes) -> str:
+def invalid_reason(path: bytes) -> str:
     """Return a readable reason why `check` rejects a path, or "" if the path is valid."""
     try:
         check(path)
@@ -122,13 +122,13 @@ def sequential(path: bytes, counter: int) -> bytes:
     return SEQUENTIAL % (path, counter)
 
 
-def number_of(path: bytes) -> int | None:
+def sequence_number_of(path: bytes) -> int | None:
     """Return the sequence number at the end of a name, or None if there is none."""
     match = _NUMBERED.search(path)
     number = COUNTER_MAX if match is None else int(match[0])
     return number if number < COUNTER_MAX else None
 
 
-def is_zookeepers(path: bytes) -> bool:
+def is_reserved(path: bytes) -> bool:
     """Return whether the path is /zookeeper or below it, where servers keep their own znodes."""
     return path == b"/zookeeper" or path.startswith(b"/zookeeper/")

@@ -34,16 +34,16 @@ def governed_by(path: bytes) -> bytes | None:
     return governed if governed and governed != ROOT else None
 
 
-def is_beyond_undo(path: bytes, *, is_there_still: bool) -> bool:
+def is_exempt_from_undo(path: bytes, *, is_there_still: bool) -> bool:
     """Return whether undo must skip a znode: everything under /zookeeper, except the quotas that users set.
 
     A stats znode is created and deleted with its quota. While it exists, the servers maintain it.
     """
     if path.startswith(QUOTA_ROOT + ROOT):
         return is_there_still and path.endswith(STATS_NAME)
-    return is_zookeepers(path)
+    return is_reserved(path)
 
 
-def is_zookeepers(path: bytes) -> bool:
+def is_reserved(path: bytes) -> bool:
     """Return whether the path is /zookeeper or below it."""
     return path == _ZOOKEEPERS or path.startswith(_ZOOKEEPERS + ROOT)

@@ -25,7 +25,7 @@ _ALIKE_BYTES_MAX: Final = 4096  # Larger records are not worth copying.
 _FEW: Final = 64
 
 
-def odd(paths: Sequence[bytes], records: Sequence[bytes], lengths: Sequence[int]) -> list[bytes]:
+def special_paths(paths: Sequence[bytes], records: Sequence[bytes], lengths: Sequence[int]) -> list[bytes]:
     """Return the paths of the records that have an owner or extras. Raises struct.error for a malformed record.
 
     `lengths` holds the length of each record.
@@ -54,7 +54,7 @@ def _are_plain_alike(records: Sequence[bytes], lengths: Sequence[int]) -> bool:
     return all(joined[at % record_bytes :: record_bytes].count(byte) == count for at, byte in wanted)
 
 
-class Families:
+class ChildIndexBuilder:
     """Builds the index of each parent's children. The root is listed as its own child.
 
     Attributes:

@@ -22,7 +22,7 @@ from zkstore.model import record as records_
 from zkstore.model import slices as slices_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
-from zkstore.model.late_counts import LateCounts
+from zkstore.model.late_counts import DeferredCounts
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
@@ -42,7 +42,7 @@ _FEW: Final = 64
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
 
 
-class Sums(NamedTuple):
+class RecordTotals(NamedTuple):
     """Precomputed totals for the records passed to `Tree.of`.
 
     Attributes:
@@ -126,7 +126,7 @@ class Tree:
         self.digest = 0
         self.data_bytes = 0
         self.touched: dict[bytes, bytes | None] = {}
-        self.late_counts = LateCounts()
+        self.late_counts = DeferredCounts()
         self._dirty: dict[bytes, bytes | None] = {}  # the records that the next checkpoint must write
         self._capture: Capture | None = None
 
@@ -177,7 +177,7 @@ class Tree:
         records = tree.records
         count = 0
         odd: list[bytes] = []
-        families = slices_.Families()
+        families = slices_.ChildIndexBuilder()
         try:
             for paths, values in slices:
                 count += len(paths)
@@ -199,7 +199,7 @@ class Tree:
         cls,
         records: dict[bytes, bytes],
         children: dict[bytes, dict[bytes, None]],
-        sums: Sums,
+        sums: RecordTotals,
         sessions: dict[int, SessionRecord],
         zxid: int,
     ) -> Tree:
@@ -218,7 +218,7 @@ class Tree:
         self.digest += sum(map(crc32, values, map(crc32, paths)))
         lengths = list(map(len, values))
         self.data_bytes += sum(map(len, paths)) + sum(lengths) - IMAGE_OVERHEAD * len(paths)
-        return slices_.odd(paths, values, lengths)
+        return slices_.special_paths(paths, values, lengths)
 
     def _build_indexes(
         self,

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from zkstore import system
 from zkstore.net.listeners import Encryption, Listener, unmapped
-from zkstore.net.log_throttle import Repetition
+from zkstore.net.log_throttle import LogThrottle
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ class Acceptor:
         self._failpoint = failpoint
         self._listeners: dict[int, Listener] = {}
         self._resume_ms: int | None = None
-        self._log_throttle = Repetition(_LOG_INTERVAL_MS)
+        self._log_throttle = LogThrottle(_LOG_INTERVAL_MS)
 
     @property
     def listeners(self) -> list[Listener]:

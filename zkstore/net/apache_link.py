@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 import trio
 
 from zkstore.apache import packets
-from zkstore.apache.interpreter import Interpreter
-from zkstore.apache.quorum_login import QuorumLogin
+from zkstore.apache.interpreter import LeaderAdapter
+from zkstore.apache.quorum_login import QuorumAuth
 from zkstore.errors import PeerMessageError, ProtocolError
 from zkstore.net.peers.dials import Dialler, reason
 from zkstore.net.peers.frames import MAGIC
@@ -55,7 +55,7 @@ class NoLeaderError(ProtocolError):
         self.failures = failures
 
 
-class Proof(NamedTuple):
+class QuorumCredentials(NamedTuple):
     """The TLS and SASL credentials for connecting to Apache's servers.
 
     Attributes:
@@ -67,7 +67,7 @@ class Proof(NamedTuple):
 
     context: ssl.SSLContext | None = None
     checks_names: bool = False
-    login: Callable[[], QuorumLogin] | None = None
+    login: Callable[[], QuorumAuth] | None = None
     were_accepted: bool = False
 
 
@@ -78,10 +78,12 @@ class ApacheLink:
     server_id: int
     name: str
     stream: trio.abc.Stream
-    interpreter: Interpreter
+    interpreter: LeaderAdapter
 
 
-async def find_leader(servers: Sequence[Member], interpreted: Callable[[], Interpreter], proof: Proof) -> ApacheLink:
+async def find_leader(
+    servers: Sequence[Member], interpreted: Callable[[], LeaderAdapter], proof: QuorumCredentials
+) -> ApacheLink:
     """Dial all servers, and return the link to the one with the highest epoch. Raises NoLeaderError."""
     links: list[ApacheLink] = []
     reasons: dict[int, Failure] = {}
@@ -125,7 +127,7 @@ async def find_leader(servers: Sequence[Member], interpreted: Callable[[], Inter
     return links[-1]
 
 
-async def _probe(server_id: int, dialler: Dialler, interpreter: Interpreter, proof: Proof) -> ApacheLink:
+async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, proof: QuorumCredentials) -> ApacheLink:
     """Connect to a server and read its epoch. Raises OSError or ProtocolError if it is not the leader."""
     dialled = await dialler.dial()
     stream: trio.abc.Stream = trio.SocketStream(trio.socket.from_stdlib_socket(dialled.socket))
@@ -160,7 +162,7 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: Interpreter, pro
     return ApacheLink(server_id, dialler.text, stream, interpreter)
 
 
-def _closed_reason(proof: Proof) -> str:
+def _closed_reason(proof: QuorumCredentials) -> str:
     """List the possible reasons for a closed connection, because Apache's servers do not give one."""
     # A proxy, such as Docker's, accepts connections even when the server behind it is not listening.
     if proof.were_accepted:
@@ -186,7 +188,7 @@ def _wrong_protocol_reason(begin: bytes) -> str:
     return f"it is not a ZooKeeper server (it answers {begin[:20]!r}): name the first port of a server.N line"
 
 
-def _timeout_reason(proof: Proof) -> str:
+def _timeout_reason(proof: QuorumCredentials) -> str:
     reasons = [
         *([] if proof.context is None else ["TLS (sslQuorum)"]),
         *([] if proof.login is None else ["log-in (zkstore.observeUser)"]),
@@ -214,7 +216,7 @@ async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> Non
         )
 
 
-async def _log_in(stream: trio.abc.Stream, login: QuorumLogin) -> bytes:
+async def _log_in(stream: trio.abc.Stream, login: QuorumAuth) -> bytes:
     """Log in, and return any bytes that followed the exchange. Raises PeerMessageError or trio.BrokenResourceError."""
     while not login.is_done:
         outgoing, login.outgoing = login.outgoing, b""

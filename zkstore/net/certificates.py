@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import trio
 
 from zkstore.errors import ConfigError
-from zkstore.net.file_watch import LOOK_EVERY_S, FileWatch
+from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.key_stores import REVOCATIONS, KeyFile, load_identity, load_trust, read_password
 from zkstore.net.listeners import ClientAuth
 
@@ -41,7 +41,7 @@ class SettingNames(NamedTuple):
     ciphers: str
 
 
-CLIENTS_NAMES: Final = SettingNames(
+CLIENT_SETTING_NAMES: Final = SettingNames(
     key_store="ssl.keyStore.location",
     key_file="zkstore.tlsKeyFile",
     password="ssl.keyStore.password",
@@ -56,7 +56,7 @@ CLIENTS_NAMES: Final = SettingNames(
 )
 """The client port's setting names."""
 
-PEERS_NAMES: Final = SettingNames(
+PEER_SETTING_NAMES: Final = SettingNames(
     key_store="ssl.quorum.keyStore.location",
     key_file="zkstore.quorumTlsKeyFile",
     password="ssl.quorum.keyStore.password",
@@ -71,7 +71,7 @@ PEERS_NAMES: Final = SettingNames(
 )
 """The peer port's setting names."""
 
-METRICS_NAMES: Final = SettingNames(
+METRICS_SETTING_NAMES: Final = SettingNames(
     key_store="metricsProvider.ssl.keyStore.location",
     key_file="",
     password="metricsProvider.ssl.keyStore.password",
@@ -131,7 +131,7 @@ class TlsSettings:
     ciphers: tuple[str, ...] = ()
     checks_names: bool = False
     checks_callers: bool = False
-    names: SettingNames = CLIENTS_NAMES
+    names: SettingNames = CLIENT_SETTING_NAMES
 
     @property
     def files(self) -> list[Path]:
@@ -160,7 +160,7 @@ class Certificates:
     async def watch(self) -> None:
         """Check the files for changes every few seconds, until cancelled."""
         while True:
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(POLL_INTERVAL_S)
             self.refresh()
 
     def refresh(self, *, even_if_unchanged: bool = False) -> None:
@@ -190,7 +190,7 @@ def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContex
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if not dials:
         context.num_tickets = 0
-    agree_on(context, settings.versions, settings.ciphers, names)
+    restrict_protocols(context, settings.versions, settings.ciphers, names)
     _load_key(context, settings)
     if settings.ca_file is not None:
         passwords = settings.ca_password, settings.ca_password_file
@@ -249,7 +249,7 @@ def _key_file(
 # --- versions and ciphers -------------------------------------------------------------------------
 
 
-def agree_on(
+def restrict_protocols(
     context: ssl.SSLContext, versions: frozenset[ssl.TLSVersion], ciphers: tuple[str, ...], names: SettingNames
 ) -> None:
     """Restrict the versions and ciphers of `context`; see `TlsSettings`. Raises ConfigError."""

@@ -40,10 +40,10 @@ from zkstore.net.admission import Admission
 from zkstore.net.client_tls import ClientTls
 from zkstore.net.connection import ClientSocket, PortSettings
 from zkstore.net.listeners import Encryption, Listener
-from zkstore.net.log_throttle import Repetition
-from zkstore.net.tls_channel import HELLO
+from zkstore.net.log_throttle import LogThrottle
+from zkstore.net.tls_channel import TLS_FIRST_BYTE
 from zkstore.net.traffic import Traffic
-from zkstore.replica.clients.identification import identify, recognise
+from zkstore.replica.clients.identification import add_identities, authenticate_certificate
 from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.replica import Replica
@@ -118,8 +118,8 @@ class ClientPort:
         self._by_conversation: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._next_sweep_ms = 0
-        self._refusal_log = Repetition()
-        self._close_log = Repetition()
+        self._refusal_log = LogThrottle()
+        self._close_log = LogThrottle()
         self.traffic = Traffic(replica)
         self._is_sampling = False
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
@@ -310,7 +310,7 @@ class ClientPort:
         conversation = connection.conversation
         if connection.may_be_plain:
             connection.may_be_plain = False
-            if data[0] != HELLO:
+            if data[0] != TLS_FIRST_BYTE:
                 connection.channel = None
                 self._replica.receive(conversation, data)
                 return
@@ -463,7 +463,7 @@ class ClientPort:
         self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
         conversation = self.connections[connected.fileno()].conversation
         conversation.is_preauthenticated = True
-        identify(self._replica, conversation, identities)
+        add_identities(self._replica, conversation, identities)
 
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
         accepted.setblocking(False)
@@ -474,7 +474,9 @@ class ClientPort:
         connection = ClientSocket(accepted, conversation, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
-            connection.channel = ClientTls(self._certificates.context, partial(recognise, self._replica, conversation))
+            connection.channel = ClientTls(
+                self._certificates.context, partial(authenticate_certificate, self._replica, conversation)
+            )
             connection.may_be_plain = encryption is Encryption.EITHER
         self.connections[accepted.fileno()] = connection
         self._by_conversation[conversation] = connection

@@ -38,7 +38,7 @@ def encoding_of(begin: bytes) -> str:
     return _without_mark(begin)
 
 
-def is_sound(text: str) -> bool:
+def is_valid(text: str) -> bool:
     """Return whether the text was decoded without invalid bytes."""
     return re.search(_INVALID, text) is None
 

@@ -143,7 +143,7 @@ def read_password(path: Path, setting: str) -> str:
         password = decoding.decode(path.read_bytes()).strip("\r\n")
     except OSError as error:
         raise ConfigError(f"{setting}={path}: the password cannot be read ({error.strerror})") from None
-    if not decoding.is_sound(password):
+    if not decoding.is_valid(password):
         raise ConfigError(f"{setting}={path}: the password is not UTF-8; save the file as UTF-8 text")
     return password
 

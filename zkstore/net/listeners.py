@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore import system
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 ALL_INTERFACES: Final = "0.0.0.0"
 
@@ -50,7 +50,9 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
     Java, a name's IPv4 addresses are preferred: a client of 127.0.0.1 must reach a server on `localhost`.
     """
     try:
-        resolved = socket.getaddrinfo(numbered(host) or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        resolved = socket.getaddrinfo(
+            with_numeric_zone(host) or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
     except UnicodeError as error:  # The name has an empty or overlong label.
         raise OSError(str(error)) from None
     places = sorted(((entry[0], entry[4]) for entry in resolved), key=lambda place: place[0] != socket.AF_INET)

@@ -7,7 +7,7 @@ from typing import Final
 LINE_EVERY_MS: Final = 1_000
 
 
-class Repetition:
+class LogThrottle:
     """Tracks recently logged lines. Two lines count as repeats if their `what` is equal."""
 
     __slots__ = ("_every_ms", "_logged")

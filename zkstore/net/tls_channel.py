@@ -13,7 +13,7 @@ from typing import ClassVar, Final
 from zkstore import limits
 from zkstore.errors import ProtocolError
 
-HELLO: Final = 0x16
+TLS_FIRST_BYTE: Final = 0x16
 """The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
 
 

@@ -16,8 +16,8 @@ from zkstore.model.paths import ROOT, is_at_or_below, parent_of
 from zkstore.model.txns import CreateTxn, DeleteTxn, parts_of
 from zkstore.page import values
 from zkstore.page.history import who
-from zkstore.page.reading import PageReader
-from zkstore.past.walk import WalkBack
+from zkstore.page.reading import UserView
+from zkstore.past.walk import BackwardScan
 
 _SCANNED_MAX: Final = 200_000
 _FOUND_MAX: Final = 5_000
@@ -33,14 +33,14 @@ class _Deletion(NamedTuple):
     top: bytes
 
 
-def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
+def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
     """Return a batch of the znodes at or below a path that were deleted before the zxid `before` and do not exist now.
 
     Ephemeral znodes that ended with their sessions are omitted. Raises NoAuthError unless the reader is super.
     """
     if not reader.asker.is_super:
         raise NoAuthError(below)
-    walk = WalkBack(reader.trees, before, _SCANNED_MAX)
+    walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
     until = walk.last - 1
     today = reader.trees.current()
     found: dict[bytes, _Deletion] = {}
@@ -70,7 +70,7 @@ def gone(reader: PageReader, below: bytes, before: str) -> dict[str, Any]:
 
 
 def _grouped(
-    reader: PageReader, found: dict[bytes, _Deletion], last_create: dict[bytes, int], origins: OriginNotes
+    reader: UserView, found: dict[bytes, _Deletion], last_create: dict[bytes, int], origins: OriginNotes
 ) -> list[dict[str, Any]]:
     groups: dict[bytes, list[_Deletion]] = {}
     for path in sorted(found):  # parents come before their children

@@ -9,14 +9,14 @@ from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.inspection import txn_listing, znode_versions
 from zkstore.inspection.origins import OriginNotes
 from zkstore.inspection.source import Source
-from zkstore.inspection.znode_versions import Version, What
+from zkstore.inspection.znode_versions import ChangeKind, ZnodeVersion
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.model.txns import MultiTxn, Txn
 from zkstore.page import values
-from zkstore.page.reading import PageReader
+from zkstore.page.reading import UserView
 from zkstore.past import walk
 
 _VERSIONS_MAX: Final = 500
@@ -29,7 +29,7 @@ _CHANGES_MAX: Final = 1000
 _PATHS_PER_TXN_MAX: Final = 20
 
 
-def reach(reader: PageReader) -> dict[str, Any]:
+def reach(reader: UserView) -> dict[str, Any]:
     """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
     trees = reader.trees
     source, end = trees.source(), trees.end_zxid
@@ -54,7 +54,7 @@ def reach(reader: PageReader) -> dict[str, Any]:
     }
 
 
-def moment(reader: PageReader, at: str) -> dict[str, Any]:
+def moment(reader: UserView, at: str) -> dict[str, Any]:
     """Return the last zxid at or before a point in time, and when it was proposed (null if the log lacks it)."""
     zxid = reader.trees.resolve(at)
     return {"zxid": zxids.text(zxid), "time_ms": _time_ms(reader.trees.source(), zxid)}
@@ -93,17 +93,17 @@ def _tick_ms(source: Source, zxid: int) -> int:
     return 0
 
 
-def versions(reader: PageReader, path: bytes) -> dict[str, Any]:
+def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
     trees, asker = reader.trees, reader.asker
     today = trees.current_record(path)
     asker.check_readable(path, today)
     source = trees.source()
-    begin = znode_versions.begin_of(source)
+    begin = znode_versions.history_start(source)
     origins = source.origins(up_to_zxid=begin)
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
-        acls_then = (version.acl, version.acl_was) if version.what is What.ACL else (version.acl,)
+        acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
         if asker.may_see_version(version.czxid, today, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
     if not found and today is None:
@@ -111,7 +111,7 @@ def versions(reader: PageReader, path: bytes) -> dict[str, Any]:
     return {"path": values.text(path), "versions": list(found), "is_cut": len(found) == _VERSIONS_MAX}
 
 
-def _version_value(reader: PageReader, version: Version, origins: OriginNotes) -> dict[str, Any]:
+def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes) -> dict[str, Any]:
     value = {
         "zxid": zxids.text(version.zxid),
         "time_ms": version.time_ms,
@@ -122,12 +122,12 @@ def _version_value(reader: PageReader, version: Version, origins: OriginNotes) -
         "ends_session": version.ends_session,
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
-    if version.what is What.FOUND:
+    if version.what is ChangeKind.FOUND:
         return value | {"session": ""}  # the log no longer has the txn
     return value | who(reader, version.zxid, version.session_id, origins)
 
 
-def who(reader: PageReader, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
+def who(reader: UserView, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
     """Return the session and origin of a txn, as far as the reader may see them."""
     if not reader.sees_sessions or not session_id:
         return {"session": "" if session_id else "server"}
@@ -138,15 +138,15 @@ def who(reader: PageReader, zxid: int, session_id: int, origins: OriginNotes) ->
 # --- txns ---------------------------------------------------------------------------------------------
 
 
-def txns(reader: PageReader, below: bytes, before: str, count: int, after: str = "") -> dict[str, Any]:
+def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "") -> dict[str, Any]:
     """Return the newest visible txns at or below a path, between the zxids `after` and `before` (both exclusive).
 
     `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
     many changes, because each change needs a permission check.
     """
-    back = walk.WalkBack(reader.trees, before, _TXNS_SCANNED_MAX)
+    back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until, after_zxid = back.last - 1, reader.trees.resolve(after) if after else 0
-    hearing = None if reader.asker.is_super else walk.HearingBack(reader.asker, reader.trees, until)
+    hearing = None if reader.asker.is_super else walk.BackwardEventFilter(reader.asker, reader.trees, until)
     found: list[dict[str, Any]] = []
     wanted: list[tuple[int, Txn, list[tuple[Txn, bytes]]]] = []
     is_all, left = False, _CHANGES_LISTED_MAX
@@ -154,7 +154,7 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
         if zxid <= after_zxid:
             is_all = True
             break
-        heard = walk.heard(zxid, walk.touched(txn, below), hearing)
+        heard = walk.visible_changes(zxid, walk.touched(txn, below), hearing)
         if hearing is not None:
             hearing.step_back(txn)
         if heard:
@@ -169,7 +169,8 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
                 "zxid": zxids.text(zxid),
                 "time_ms": txn.time_ms,
                 "changes": [
-                    [txn_listing.NAMES[part.kind], values.text(path)] for part, path in changes[:_PATHS_PER_TXN_MAX]
+                    [txn_listing.TXN_TYPE_NAMES[part.kind], values.text(path)]
+                    for part, path in changes[:_PATHS_PER_TXN_MAX]
                 ],
                 "count": len(changes),
                 **who(reader, zxid, txn.session_id, origins),
@@ -186,7 +187,7 @@ def txns(reader: PageReader, below: bytes, before: str, count: int, after: str =
 # --- differences --------------------------------------------------------------------------------------
 
 
-def changes(reader: PageReader, below: bytes, since: str, until: str) -> dict[str, Any]:
+def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
     """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
     trees, asker = reader.trees, reader.asker
     before, after = trees.at(since), trees.at(until)

@@ -16,36 +16,36 @@ import trio
 
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
-from zkstore.net.http.events import Give, ServerSentEvent
+from zkstore.net.http.events import Emit, ServerSentEvent
 from zkstore.page import values
-from zkstore.page.reading import PageReader
-from zkstore.page.visitors import Visitor
+from zkstore.page.reading import UserView
+from zkstore.page.visitors import WebUser
 
 _POLLS_PER_SECOND: Final = 5
 WATCHED_MAX: Final = 2000
 _WATCHED_BYTES_MAX: Final = 128 << 10  # the total size of the paths, which stay in memory while the tab is open
 
-Known = Sequence[Any] | None
+KnownStat = Sequence[Any] | None
 """A znode's czxid, mzxid, pzxid and ACL version as a tab last read them, or None if the znode did not exist."""
 
 
-class Stream:
+class ChangeStream:
     """The change notifications for one browser tab.
 
     Attributes:
         visitor: the user who has the tab open, or None without a cookie.
     """
 
-    def __init__(self, reader: PageReader, facts: Callable[[], str]) -> None:
+    def __init__(self, reader: UserView, facts: Callable[[], str]) -> None:
         """`facts` returns the server's status as JSON, which is sent every second."""
-        self.visitor: Visitor | None = None
+        self.visitor: WebUser | None = None
         self._reader = reader
         self._facts = facts
         self._records: dict[bytes, bytes | None] = {}
         self._pending: dict[bytes, str] = {}
         self._turn = 0
 
-    def belong_to(self, visitor: Visitor | None) -> None:
+    def belong_to(self, visitor: WebUser | None) -> None:
         """Assign the stream to a user. Many users get their cookie only after the tab is open."""
         if self.visitor is not None:
             self.visitor.streams -= 1
@@ -53,7 +53,7 @@ class Stream:
             visitor.streams += 1
         self.visitor = visitor
 
-    def show(self, shown: Mapping[str, Known], turn: int = 0) -> None:
+    def show(self, shown: Mapping[str, KnownStat], turn: int = 0) -> None:
         """Replace the set of watched znodes.
 
         Concurrent requests may arrive out of order, so `turn` is a sequence number, and a call with an older one is
@@ -76,7 +76,7 @@ class Stream:
                 self._pending[path] = _difference(known, now)
         self._records = records
 
-    async def feed(self, emit: Give) -> None:
+    async def feed(self, emit: Emit) -> None:
         """Send changes until the user logs out, or until cancelled."""
         now = self._reader.trees.current
         zxid, sent_s = -1, -1
@@ -107,7 +107,7 @@ class Stream:
         return record is None or self._reader.asker.has_permission(acls.READ, records_.acl_of(record))
 
 
-def _difference(before: Known, after: Known) -> str:
+def _difference(before: KnownStat, after: KnownStat) -> str:
     """Name the kind of change, or return "" if there is none."""
     if before is None or after is None:
         return "" if before is after else "created" if before is None else "deleted"

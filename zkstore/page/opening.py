@@ -8,37 +8,37 @@ from typing import NamedTuple, Protocol
 from zkstore.net.client_port import ClientPort
 from zkstore.net.http.routes import Route
 from zkstore.page import web_page
-from zkstore.page.orders import Orders
-from zkstore.page.page import Live, Page
-from zkstore.page.questions import Questions
+from zkstore.page.orders import WriteApi
+from zkstore.page.page import LiveServer, WebApp
+from zkstore.page.questions import ReadApi
 from zkstore.page.storage_api import StorageApi
-from zkstore.page.visitors import Visitors
-from zkstore.page.writing import Sessions
-from zkstore.past.trees import Trees
+from zkstore.page.visitors import WebUsers
+from zkstore.page.writing import UserSessions
+from zkstore.past.trees import TreeHistory
 from zkstore.replica.replica import Replica
 from zkstore.server import descriptors, memory
-from zkstore.server.history.forgetting import Forgetting
+from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.view import ServerView
 
 
-class ServerOfPage(Protocol):
+class WebUiHost(Protocol):
     """What the web UI needs from a running server. `server.service.Service` implements it."""
 
     replica: Replica
     port: ClientPort
-    forgetting: Forgetting
+    forgetting: ForgetWorker
 
     @property
     def view(self) -> ServerView:
         """The server's configuration and stats."""
 
 
-class Opened(NamedTuple):
+class WebUi(NamedTuple):
     """A web UI and its routes. For a running server, `run` must be running too."""
 
-    page: Page
+    page: WebApp
     routes: list[Route]
-    sessions: Sessions | None
+    sessions: UserSessions | None
 
     async def run(self) -> None:
         """Maintain the users' sessions until cancelled."""
@@ -46,25 +46,25 @@ class Opened(NamedTuple):
             await self.sessions.run()
 
 
-def of_server(server: ServerOfPage) -> Opened:
+def for_server(server: WebUiHost) -> WebUi:
     """Build the web UI for a running server."""
     replica, config = server.replica, server.view.config()
     settings = replica.settings
-    trees = Trees(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
+    trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard)
     server.forgetting.readers.append(trees.invalidate)
-    sessions = Sessions(server.port.adopt, descriptors.http_bounds().sessions)
-    live = Live(server.view, replica, sessions, tells_history=config.history_enabled)
+    sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
+    live = LiveServer(server.view, replica, sessions, tells_history=config.history_enabled)
     number = config.client_port or config.secure_client_port
-    page = Page(f"port {number}", trees, Visitors(f"zkstore-{number}", settings), live)
-    questions = Questions(page)
+    page = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
+    questions = ReadApi(page)
     first = web_page.routes(questions.preloaded_responses)
-    return Opened(page, [*first, *questions.routes(), *Orders(page).routes(), *StorageApi(page).routes()], sessions)
+    return WebUi(page, [*first, *questions.routes(), *WriteApi(page).routes(), *StorageApi(page).routes()], sessions)
 
 
-def of_files(place: Path, log_directory: Path | None) -> Opened:
+def for_files(place: Path, log_directory: Path | None) -> WebUi:
     """Build the web UI for a data directory, a snapshot or a backup. Raises StorageError for anything else."""
-    trees = Trees(place, log_directory, None, memory.guard)
+    trees = TreeHistory(place, log_directory, None, memory.guard)
     trees.source()
-    page = Page(str(place), trees, Visitors("zkstore-files", None), None)
-    questions = Questions(page)
-    return Opened(page, [*web_page.routes(questions.preloaded_responses), *questions.routes()], None)
+    page = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
+    questions = ReadApi(page)
+    return WebUi(page, [*web_page.routes(questions.preloaded_responses), *questions.routes()], None)

@@ -16,7 +16,7 @@ from zkstore.net.http import json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.page import parameters, undo_review, writing
-from zkstore.page.page import Page, answering
+from zkstore.page.page import WebApp, json_handler
 from zkstore.page.visitors import LogIn
 from zkstore.page.writing import ConflictError
 
@@ -25,10 +25,10 @@ _WRONG_PASSWORD_S: Final = 0.5
 _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
 
-class Orders:
+class WriteApi:
     """The POST handlers of one `WebApp`. They exist only for a running server."""
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: WebApp) -> None:
         self._page = page
 
     def routes(self) -> list[Route]:
@@ -47,7 +47,7 @@ class Orders:
             "take-back": self._undo,
         }
         return [
-            Route("POST", f"/api/{name}", answering(work), _BYTES_MAX.get(name, self._page.body_bytes_max), True)
+            Route("POST", f"/api/{name}", json_handler(work), _BYTES_MAX.get(name, self._page.body_bytes_max), True)
             for name, work in handlers.items()
         ]
 
@@ -78,7 +78,7 @@ class Orders:
                 self._page.live.sessions.close(visitor)
         # An owner that has logged in as another user goes back to being the owner.
         is_owner_leaving = visitor is not None and request.is_from_owner and has_super(visitor.identities)
-        headers = owner_link.forgetting(request) if is_owner_leaving else {}
+        headers = owner_link.clear_cookie(request) if is_owner_leaving else {}
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 
     async def _show(self, request: Request) -> Any:
@@ -88,7 +88,7 @@ class Orders:
             raise HttpError(410, "this page's connection has ended; reload the page")
         if (visitor := self._page.visitors.of(request)) is not None:
             stream.belong_to(visitor)
-        stream.show(parameters.shown_znodes(given), parameters.whole(given, "turn", default=0))
+        stream.show(parameters.shown_znodes(given), parameters.integer(given, "turn", default=0))
         return {}
 
     # --- writing ----------------------------------------------------------------------------------
@@ -98,7 +98,7 @@ class Orders:
         client, visitor = await self._page.client(request)
         mode = parameters.choice(given, "mode", _MODES, "persistent")
         wanted = parameters.text_path(given)
-        with writing.making(wanted):
+        with writing.explain_missing_parent(wanted):
             path = await writing.create(
                 client,
                 wanted,
@@ -107,7 +107,7 @@ class Orders:
                 acl=self._acl_of(given) if given.get("acl") else OPEN_ACL,
                 ephemeral=mode == "ephemeral",
                 container=mode == "container",
-                ttl_ms=parameters.whole(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
+                ttl_ms=parameters.integer(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
                 sequential=parameters.flag(given, "sequential"),
             )
         return self._done(request, visitor, {"path": path})
@@ -116,15 +116,15 @@ class Orders:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
         path, data, version = self._path_of(given), parameters.data_of(given), parameters.version_of(given)
-        await writing.demand_same(client, path, parameters.czxid_of(given))
+        await writing.require_same_znode(client, path, parameters.czxid_of(given))
         stat = await writing.set_data(client, path, data, version, bytes_max=self._page.frame_bytes_max)
         return self._done(request, visitor, {"version": stat.version, "zxid": zxids.text(stat.mzxid)})
 
     async def _delete(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, visitor = await self._page.client(request)
-        path, version, count = self._path_of(given), parameters.version_of(given), parameters.whole(given, "count")
-        await writing.demand_same(client, path, parameters.czxid_of(given))
+        path, version, count = self._path_of(given), parameters.version_of(given), parameters.integer(given, "count")
+        await writing.require_same_znode(client, path, parameters.czxid_of(given))
         with self._page.keep_session_open(client):
             count = await writing.delete(client, self._page.trees.current(), path, version, count)
         return self._done(request, visitor, {"count": count})
@@ -134,7 +134,7 @@ class Orders:
         client, visitor = await self._page.client(request)
         path, acl, version = self._path_of(given), self._acl_of(given), parameters.version_of(given)
         with_subtree, bytes_max = parameters.flag(given, "with_subtree"), self._page.frame_bytes_max
-        await writing.demand_same(client, path, parameters.czxid_of(given))
+        await writing.require_same_znode(client, path, parameters.czxid_of(given))
         with self._page.keep_session_open(client):
             count = await writing.set_acl(
                 client, self._page.trees.current(), path, acl, version, with_subtree=with_subtree, bytes_max=bytes_max
@@ -160,17 +160,17 @@ class Orders:
         """Import an export file. The body is the raw file, because parsing it as one JSON string would block the
         server.
         """
-        target = self._path_of({"path": parameters.demanded(request, "path")})
+        target = self._path_of({"path": parameters.required(request, "path")})
         client, visitor = await self._page.client(request)  # authorise first, so that only a permitted user can upload
         with self._page.keep_session_open(client):
             file = await request.read()
             memory.borrow((writing.PLANNED_ZNODE_BYTES + 2 * len(target)) * file.count(b"\n"))
-            count, warnings = await writing.bring_in(client, file, target, self._page.frame_bytes_max)
+            count, warnings = await writing.import_subtree(client, file, target, self._page.frame_bytes_max)
         return self._done(request, visitor, {"count": count}, warnings)
 
     def _path_of(self, given: Mapping[str, Any], name: str = "path") -> str:
         path = parameters.text_path(given, name)
-        writing.demand_room_for_path(path, self._page.frame_bytes_max)
+        writing.check_path_size(path, self._page.frame_bytes_max)
         return path
 
     def _acl_of(self, given: Mapping[str, Any]) -> tuple[Acl, ...]:
@@ -195,5 +195,5 @@ class Orders:
         path = self._path_of(await parameters.body(request))
         client, visitor = await self._page.client(request)
         return self._done(
-            request, visitor, {"count": len(await writing.below(client, self._page.trees.current(), path))}
+            request, visitor, {"count": len(await writing.subtree_paths(client, self._page.trees.current(), path))}
         )

@@ -28,20 +28,20 @@ from zkstore.errors import (
 )
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import SUPER, Identity
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.page import parameters
-from zkstore.page.live import Stream
-from zkstore.page.reading import PageReader
-from zkstore.page.visitors import Visitor, Visitors
-from zkstore.page.writing import ConflictError, Sessions
+from zkstore.page.live import ChangeStream
+from zkstore.page.reading import UserView
+from zkstore.page.visitors import WebUser, WebUsers
+from zkstore.page.writing import ConflictError, UserSessions
 from zkstore.past.asker import HistoryAccess
-from zkstore.past.trees import Trees
+from zkstore.past.trees import TreeHistory
 from zkstore.past.undo import LiveUndo, Undo
 from zkstore.replica.replica import Replica
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 
 T = TypeVar("T")
@@ -82,7 +82,7 @@ _NOT_ALLOWED: Final = "You are not logged in as a user who may do this."
 AS_OWNER: Final = f"To act as the owner {HOW_TO_PROVE}."
 
 
-class Live(NamedTuple):
+class LiveServer(NamedTuple):
     """The parts of the web UI that exist only for a running server.
 
     Attributes:
@@ -92,19 +92,19 @@ class Live(NamedTuple):
 
     view: ServerView
     replica: Replica
-    sessions: Sessions
+    sessions: UserSessions
     tells_history: bool = False
 
 
-class Page:
+class WebApp:
     """The state that all routes share. `name` is shown in the header, and is an address or a path."""
 
-    def __init__(self, name: str, trees: Trees, visitors: Visitors, live: Live | None) -> None:
+    def __init__(self, name: str, trees: TreeHistory, visitors: WebUsers, live: LiveServer | None) -> None:
         self.name = name
         self.trees = trees
         self.visitors = visitors
         self.live = live
-        self.streams: dict[str, Stream] = {}
+        self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
 
     @property
@@ -119,24 +119,24 @@ class Page:
 
     # --- authorisation ----------------------------------------------------------------------------
 
-    def rights(self, request: Request) -> Rights:
+    def rights(self, request: Request) -> HttpRights:
         """Return the caller's rights on a running server."""
         assert self.live is not None, "files are for their owner alone"
         visitor = self.visitors.of(request)
-        return Rights(self.live.view, request, () if visitor is None else visitor.identities)
+        return HttpRights(self.live.view, request, () if visitor is None else visitor.identities)
 
-    def reader(self, request: Request) -> PageReader:
+    def reader(self, request: Request) -> UserView:
         """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
         if self.live is None:
             if not request.is_from_owner:
                 raise NoAuthError
-            return PageReader(self.trees, HistoryAccess((SUPER,)), sees_sessions=True)
+            return UserView(self.trees, HistoryAccess((SUPER,)), sees_sessions=True)
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
         if not rights.is_admitted or (reads_history and not is_trusted and not self.live.tells_history):
             raise NoAuthError
-        return PageReader(self.trees, rights.access, sees_sessions=is_trusted)
+        return UserView(self.trees, rights.access, sees_sessions=is_trusted)
 
     def sees_history(self, request: Request) -> bool:
         """Return whether the caller may read history."""
@@ -155,13 +155,13 @@ class Page:
 
     def require_sufficient_identities(self, request: Request, identities: Sequence[Identity]) -> None:
         """Raise AuthFailedError if these identities do not satisfy the server's authentication requirements."""
-        if self.live is not None and not Rights(self.live.view, request, identities).is_admitted:
+        if self.live is not None and not HttpRights(self.live.view, request, identities).is_admitted:
             schemes = " or ".join(sorted(self.live.replica.settings.required_schemes)) or "sasl or with a certificate"
             error = AuthFailedError(identities[0].scheme)
             error.add_note(f"everybody has to log in by {schemes}")
             raise error
 
-    async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, Visitor | None]:
+    async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, WebUser | None]:
         """Return the caller's client, and its `WebUser` if the cookie must still be set. Raises NoAuthError or
         HttpError.
 
@@ -198,7 +198,7 @@ class Page:
     async def plan_undo(self, request: Request, given: Mapping[str, Any]) -> Undo:
         """Plan the undo that the request's parameters describe."""
         reader, moment = self.reader(request), parameters.text(given, "at")
-        undo = LiveUndo(self.trees, reader.asker, parameters.checked(parameters.text(given, "path", "/")))
+        undo = LiveUndo(self.trees, reader.asker, parameters.valid_path(parameters.text(given, "path", "/")))
         plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
         plan = plans[parameters.choice(given, "what", plans)]
         return await self.read(lambda: plan(moment), is_past=True)
@@ -215,7 +215,7 @@ class Page:
             await trio.sleep(min(0.05, trio.current_time() - begin_s))
 
 
-def answering(work: Callable[[Request], Awaitable[Any]]) -> Handler:
+def json_handler(work: Callable[[Request], Awaitable[Any]]) -> Handler:
     """Wrap `work` in a handler that returns its result or its error as JSON."""
 
     async def handle(request: Request) -> Response:
@@ -224,18 +224,18 @@ def answering(work: Callable[[Request], Awaitable[Any]]) -> Handler:
         except (ZkStoreError, ValueError) as error:
             if isinstance(error, NoAuthError) and error.path is None and not request.is_from_owner:
                 return json_text.response({"error": f"{_NOT_ALLOWED} {AS_OWNER}", "kind": error.name}, 403)
-            return failed(error)
+            return error_response(error)
         return value if isinstance(value, Response) else json_text.response(value)
 
     return handle
 
 
-def failed(error: Exception) -> Response:
+def error_response(error: Exception) -> Response:
     """Return an error response with a message and the error's name."""
     status = next((status for kind, status in _STATUS if isinstance(error, kind)), 400)
     name = error.name if isinstance(error, RequestError) else type(error).__name__.removesuffix("Error")
     text = "; ".join([_message_of(error), *getattr(error, "__notes__", ())])
-    return json_text.response({"error": cut(text, MESSAGE_CHARACTERS_MAX), "kind": name}, status)
+    return json_text.response({"error": shorten(text, MESSAGE_CHARACTERS_MAX), "kind": name}, status)
 
 
 def _message_of(error: Exception) -> str:
@@ -246,4 +246,4 @@ def _message_of(error: Exception) -> str:
     path = getattr(error, "path", None)
     if isinstance(error, NoAuthError) and path is None:  # the error concerns the caller, not a znode
         return _NOT_ALLOWED
-    return str(error) if words is None else words.format(cut(path or "the znode"))
+    return str(error) if words is None else words.format(shorten(path or "the znode"))

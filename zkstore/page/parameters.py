@@ -14,10 +14,10 @@ from typing import Any, Final
 from zkstore.model import paths
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import quoted
-from zkstore.model.integers import INT32_MAX, INT32_MIN, long_of, whole_of
+from zkstore.model.integers import INT32_MAX, INT32_MIN, parse_int, parse_long
 from zkstore.net.http import json_text, memory
 from zkstore.net.http.messages import Request
-from zkstore.page.live import Known
+from zkstore.page.live import KnownStat
 from zkstore.page.values import PERMISSIONS
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
@@ -42,7 +42,7 @@ async def body(request: Request) -> dict[str, Any]:
 
 def path_of(request: Request) -> bytes:
     """Return the requested path, which defaults to the root."""
-    return checked(request.query.get("path", "/"))
+    return valid_path(request.query.get("path", "/"))
 
 
 def moment_of(request: Request) -> str:
@@ -50,7 +50,7 @@ def moment_of(request: Request) -> str:
     return request.query.get("at", "")
 
 
-def demanded(request: Request, name: str) -> str:
+def required(request: Request, name: str) -> str:
     """Return a required query parameter."""
     found = request.query.get(name)
     if not found:
@@ -60,7 +60,7 @@ def demanded(request: Request, name: str) -> str:
 
 def number(request: Request, name: str, default: int) -> int:
     """Return a non-negative integer parameter, or `default` if it is missing or empty."""
-    return whole(request.query, name) if request.query.get(name) else default
+    return integer(request.query, name) if request.query.get(name) else default
 
 
 # --- fields of any kind ---------------------------------------------------------------------------
@@ -77,11 +77,11 @@ def text(given: Mapping[str, Any], name: str, default: str = "") -> str:
     return found
 
 
-def whole(
+def integer(
     given: Mapping[str, Any], name: str, least: int = 0, most: int = INT32_MAX, *, default: int | None = None
 ) -> int:
     """Return an integer field within these bounds. It may be given as text, and is required without a `default`."""
-    return whole_of(given.get(name, default), name, least, most)
+    return parse_int(given.get(name, default), name, least, most)
 
 
 def flag(given: Mapping[str, Any], name: str) -> bool:
@@ -104,29 +104,29 @@ def choice(given: Mapping[str, Any], name: str, words: Collection[str], default:
 # --- fields of a znode ----------------------------------------------------------------------------
 
 
-def checked(written: str) -> bytes:
+def valid_path(written: str) -> bytes:
     """Validate a path, and return it as bytes."""
     path = written.encode("utf-8", "surrogatepass")
-    if flaw := paths.flaw(path):
+    if flaw := paths.invalid_reason(path):
         raise ValueError(f"{quoted(written)} is not a valid path: {flaw}")
     return path
 
 
 def text_path(given: Mapping[str, Any], name: str = "path") -> str:
     """Return a validated path field as text."""
-    return checked(text(given, name)).decode()
+    return valid_path(text(given, name)).decode()
 
 
 def version_of(given: Mapping[str, Any], default: int | None = None) -> int:
     """Return the version that a write expects. -1 matches any version."""
-    return whole(given, "version", INT32_MIN, default=default)
+    return integer(given, "version", INT32_MIN, default=default)
 
 
 def czxid_of(given: Mapping[str, Any]) -> int | None:
     """Return the czxid that the caller last saw, if it gave one."""
     value = given.get("czxid")
     try:
-        return None if value is None else long_of(value)
+        return None if value is None else parse_long(value)
     except ValueError as error:
         raise ValueError(f"czxid has to be a zxid: {error}") from None
 
@@ -158,7 +158,7 @@ def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
     return tuple(acl)
 
 
-def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, Known]:
+def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, KnownStat]:
     """Return the znodes that a tab shows, each with its `values.mark`."""
     shown = given.get("znodes")
     if not isinstance(shown, dict) or not all(map(_is_mark, shown.values())):

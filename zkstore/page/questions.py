@@ -30,8 +30,8 @@ from zkstore.page import (
     values,
     writing,
 )
-from zkstore.page.live import Stream
-from zkstore.page.page import AS_OWNER, Page, answering
+from zkstore.page.live import ChangeStream
+from zkstore.page.page import AS_OWNER, WebApp, json_handler
 
 _ROWS: Final = 200
 _TXNS: Final = 50
@@ -40,10 +40,10 @@ _ROW_BYTES: Final = 150  # memory per exported row; its path and record are shar
 _STREAMS_MAX: Final = 1000
 
 
-class Questions:
+class ReadApi:
     """The GET handlers of one `WebApp`."""
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: WebApp) -> None:
         self._page = page
         self._heartbeat = -1, ""
 
@@ -69,7 +69,8 @@ class Questions:
         if self._page.live is not None:
             handlers |= {"server": self._server, "sessions": self._sessions, "live": self._live}
         return [
-            Route("GET", f"/api/{name}", answering(work), is_stream=name == "live") for name, work in handlers.items()
+            Route("GET", f"/api/{name}", json_handler(work), is_stream=name == "live")
+            for name, work in handlers.items()
         ]
 
     async def preloaded_responses(self, request: Request) -> dict[str, bytes]:
@@ -82,7 +83,7 @@ class Questions:
         )
         found = {}
         for name, work, query in handlers:
-            response = await answering(work)(replace(request, query=query))
+            response = await json_handler(work)(replace(request, query=query))
             if response.status == HTTPStatus.OK and isinstance(response.content, bytes):
                 found[f"/api/{name}?{urlencode(query)}".rstrip("?")] = response.content.rstrip()
         return found
@@ -97,7 +98,7 @@ class Questions:
             "is_live": page.live is not None,
             "may_write": page.may_write(request),
             "sees_past": page.sees_history(request),
-            "has_old_token": not request.is_from_owner and any(owner_link.shown(request)),
+            "has_old_token": not request.is_from_owner and any(owner_link.presented_tokens(request)),
             "demands_log_in": page.demands_log_in(request),
             "may_be_owner": page.live is not None and request.is_from_owner,
             "is_super": page.live is None or acls.has_super(identities),
@@ -123,7 +124,7 @@ class Questions:
 
     async def _children(self, request: Request) -> Any:
         reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        which = reading.Which(
+        which = reading.ChildrenQuery(
             request.query.get("name", ""),
             parameters.number(request, "first", 0),
             parameters.number(request, "count", _ROWS),
@@ -175,7 +176,7 @@ class Questions:
         return await self._page.read(lambda: history.reach(reader), is_past=True)
 
     async def _moment(self, request: Request) -> Any:
-        reader, at = self._page.reader(request), parameters.demanded(request, "at")
+        reader, at = self._page.reader(request), parameters.required(request, "at")
         return await self._page.read(lambda: history.moment(reader, at), is_past=True)
 
     async def _versions(self, request: Request) -> Any:
@@ -190,7 +191,7 @@ class Questions:
 
     async def _changes(self, request: Request) -> Any:
         reader, path = self._page.reader(request), parameters.path_of(request)
-        since, until = parameters.demanded(request, "since"), request.query.get("until", "")
+        since, until = parameters.required(request, "since"), request.query.get("until", "")
         return await self._page.read(lambda: history.changes(reader, path, since, until), is_past=True)
 
     async def _gone(self, request: Request) -> Any:
@@ -240,14 +241,14 @@ class Questions:
         return self._heartbeat[1]
 
     async def _live(self, request: Request) -> Response:
-        page, number = self._page, parameters.demanded(request, "id")
+        page, number = self._page, parameters.required(request, "id")
         assert page.live is not None
         visitor = page.visitors.of(request)
-        stream = page.streams[number] = Stream(page.reader(request), self._facts)
+        stream = page.streams[number] = ChangeStream(page.reader(request), self._facts)
         while len(page.streams) > _STREAMS_MAX:
             del page.streams[next(iter(page.streams))]
 
-        async def feed(give: events.Give) -> None:
+        async def feed(give: events.Emit) -> None:
             stream.belong_to(visitor)
             try:
                 await stream.feed(give)

@@ -14,7 +14,7 @@ from zkstore.model.paths import PROTECTED, join, name_of, parent_of
 from zkstore.page import values
 from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import TreeAt
-from zkstore.past.trees import Trees
+from zkstore.past.trees import TreeHistory
 from zkstore.server import memory
 
 ROWS_MAX: Final = 1000
@@ -24,12 +24,12 @@ _MEMORY_CHECK_INTERVAL: Final = 256
 _EXCERPT_CONTEXT: Final = 60
 
 
-class PageReader(NamedTuple):
+class UserView(NamedTuple):
     """One user's view of the current and past trees. With `sees_sessions`, it includes who made a change, and from
     where.
     """
 
-    trees: Trees
+    trees: TreeHistory
     asker: HistoryAccess
     sees_sessions: bool = False
 
@@ -42,7 +42,7 @@ class PageReader(NamedTuple):
         return self.asker.visible_acl(record, record if tree.is_now else self.trees.current_record(path))
 
 
-def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
+def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
     """Return a znode's data, kind, Stat and ACL, and the reader's permissions on it."""
     tree = reader.trees.partial_at(moment)
     record = reader.record(tree, path)
@@ -57,7 +57,7 @@ def znode(reader: PageReader, path: bytes, moment: str) -> dict[str, Any]:
     }
 
 
-def _rights(reader: PageReader, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
+def _rights(reader: UserView, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
     """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
     found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.asker.has_permission(bit, acl)]
     parent = None if path in PROTECTED else tree.get(parent_of(path))
@@ -66,12 +66,12 @@ def _rights(reader: PageReader, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, 
     return found
 
 
-def data(reader: PageReader, path: bytes, moment: str) -> bytes:
+def data(reader: UserView, path: bytes, moment: str) -> bytes:
     """Return a znode's complete data."""
     return records_.data_of(reader.record(reader.trees.partial_at(moment), path)) or b""
 
 
-class Which(NamedTuple):
+class ChildrenQuery(NamedTuple):
     """Selects up to `most` children whose names contain `name`, starting at index `first` or centred on `around`."""
 
     name: str = ""
@@ -80,7 +80,7 @@ class Which(NamedTuple):
     around: bytes = b""
 
 
-def children(reader: PageReader, path: bytes, moment: str, which: Which) -> dict[str, Any]:
+def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -> dict[str, Any]:
     """Return a range of children. `index` in the result is the position of `around`, or -1 if it does not exist."""
     wanted, first, most, around = which
     tree = reader.trees.partial_at(moment)
@@ -129,7 +129,7 @@ class Subtree(NamedTuple):
     zxid: int
 
 
-def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Subtree:
+def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtree:
     """Return the visible part of a subtree. Raises StorageError if it has more than `count_max` znodes."""
     tree = reader.trees.at(moment)
     reader.record(tree, path)
@@ -162,7 +162,7 @@ def subtree(reader: PageReader, path: bytes, moment: str, count_max: int) -> Sub
     return Subtree(sorted(found), is_whole, tree.zxid)
 
 
-def _redacted(reader: PageReader, tree: TreeAt, path: bytes, record: bytes) -> bytes:
+def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> bytes:
     extras = records_.extras_of(record)
     if extras is None or (acl := reader.acl(tree, path, record)) == extras.acl:
         return record
@@ -170,7 +170,7 @@ def _redacted(reader: PageReader, tree: TreeAt, path: bytes, record: bytes) -> b
     return records_.make(data, stat, acl, extras.owner, has_overflowed=extras.has_overflowed)
 
 
-def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:
+def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_values: bool) -> Iterator[dict[str, Any]]:
     """Search a subtree, and yield the matches and the progress after each slice, up to `FOUND_MAX` matches.
 
     If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
@@ -207,7 +207,7 @@ def search(reader: PageReader, wanted: str, below: bytes, moment: str, *, in_val
 
 
 def _found(
-    reader: PageReader, tree: TreeAt, path: bytes, wanted: str, matches: Callable[[bytes], bool], *, is_named: bool
+    reader: UserView, tree: TreeAt, path: bytes, wanted: str, matches: Callable[[bytes], bool], *, is_named: bool
 ) -> dict[str, Any] | None:
     """Return a search result, with an excerpt if the data matches.
 

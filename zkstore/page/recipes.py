@@ -17,7 +17,7 @@ from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, join, parent_of
 from zkstore.model.stat import Stat
 from zkstore.page import values
-from zkstore.page.reading import PageReader
+from zkstore.page.reading import UserView
 from zkstore.past.tree_at import TreeAt
 
 ROWS_MAX: Final = 1000
@@ -35,7 +35,7 @@ class _ReaderView:
         has_gaps: some children are hidden from the reader, because they have been deleted since.
     """
 
-    def __init__(self, reader: PageReader, tree: TreeAt) -> None:
+    def __init__(self, reader: UserView, tree: TreeAt) -> None:
         self._reader = reader
         self._tree = tree
         self._names: dict[str, list[str] | None] = {}
@@ -74,14 +74,14 @@ class _ReaderView:
         return found
 
 
-def at_znode(reader: PageReader, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
+def at_znode(reader: UserView, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
     """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
     tree = reader.trees.partial_at(moment)
     reader.record(tree, path)
     return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
 
 
-def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, str]) -> Iterator[dict[str, Any]]:
+def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str]) -> Iterator[dict[str, Any]]:
     """Search a subtree for recipes, one slice at a time. Each item is the complete result so far."""
     tree = reader.trees.at(moment)
     reader.record(tree, top)
@@ -93,7 +93,7 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
         is_cut = looked_at >= _SCANNED_MAX
         for path, record in () if is_cut else rows:
             parent = parent_of(path) if path != ROOT else ROOT
-            if path == top or parent in tried or not shapes.may_take_part(values.text(path), record):
+            if path == top or parent in tried or not shapes.may_be_participant(values.text(path), record):
                 continue
             tried.add(parent)
             if not reader.asker.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
@@ -109,10 +109,10 @@ def below(reader: PageReader, top: bytes, moment: str, addresses: Mapping[int, s
 
 
 def _recipe_at(
-    reader: PageReader, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
+    reader: UserView, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
 ) -> dict[str, Any] | None:
     seen = _ReaderView(reader, tree)
-    use = shapes.look_at(values.text(path), seen)
+    use = shapes.detect(values.text(path), seen)
     if use is None:
         return None
     shown = use.participants[:rows]
@@ -131,7 +131,7 @@ def _recipe_at(
     }
 
 
-def _past_addresses(reader: PageReader, shown: Sequence[Participant]) -> dict[int, str]:
+def _past_addresses(reader: UserView, shown: Sequence[Participant]) -> dict[int, str]:
     """Return the sessions' addresses when they joined, as found in the log shortly before the first and last join."""
     joined = {each.stat.ephemeral_owner: each.stat.czxid for each in shown if each.stat and each.stat.ephemeral_owner}
     if not joined:

@@ -11,7 +11,7 @@ from zkstore.page import values
 from zkstore.replica.replica import Replica
 from zkstore.server.figures import EnsembleStats
 from zkstore.server.http_rights import PathFilter
-from zkstore.server.metrics.reading import for_page
+from zkstore.server.metrics.reading import for_web_ui
 from zkstore.server.view import ServerView
 from zkstore.zab.membership import Member, host_and_port
 
@@ -46,7 +46,7 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
     sizes = view.directory_sizes()
     return {
         **found,
-        "figures": for_page(view),
+        "figures": for_web_ui(view),
         "data_bytes": sizes.data_bytes,
         "log_bytes": sizes.log_bytes,
         "digests": [[zxids.text(zxid), f"{digest:016x}"] for zxid, digest in list(view.digests())[-5:]],

@@ -15,7 +15,7 @@ from zkstore.model import record as records_
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.page import parameters, reading, values, writing
-from zkstore.page.page import Page, answering
+from zkstore.page.page import WebApp, json_handler
 
 _PATH: Final = "/api/v1/storage*"
 _ANY: Final = -1
@@ -24,20 +24,20 @@ _ANY: Final = -1
 class StorageApi:
     """Serves the API from the `WebApp` of a running server."""
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: WebApp) -> None:
         self._page = page
 
     def routes(self) -> list[Route]:
         """Return a route for each HTTP method."""
         return [
-            Route("GET", _PATH, answering(self._get)),
-            Route("POST", _PATH, answering(self._create), self._page.body_bytes_max, True),
-            Route("PUT", _PATH, answering(self._set), self._page.body_bytes_max, True),
-            Route("DELETE", _PATH, answering(self._delete), changes=True),
+            Route("GET", _PATH, json_handler(self._get)),
+            Route("POST", _PATH, json_handler(self._create), self._page.body_bytes_max, True),
+            Route("PUT", _PATH, json_handler(self._set), self._page.body_bytes_max, True),
+            Route("DELETE", _PATH, json_handler(self._delete), changes=True),
         ]
 
     async def _get(self, request: Request) -> Any:
-        reader, path = self._page.reader(request), parameters.checked(request.rest or "/")
+        reader, path = self._page.reader(request), parameters.valid_path(request.rest or "/")
         if request.query.get("children") != "true":
             data = await self._page.read(lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
@@ -47,22 +47,22 @@ class StorageApi:
         return {"child_node_names": names, "stat": _stat_value(stat._asdict())}
 
     async def _create(self, request: Request) -> Response:
-        path, data = parameters.checked(request.rest).decode(), await request.read()
+        path, data = parameters.valid_path(request.rest).decode(), await request.read()
         client, _ = await self._page.client(request, sets_cookie=False)
         await writing.create(client, path, data, bytes_max=self._page.frame_bytes_max)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
-        path, data = parameters.checked(request.rest).decode(), await request.read()
+        path, data = parameters.valid_path(request.rest).decode(), await request.read()
         client, _ = await self._page.client(request, sets_cookie=False)
         version = parameters.version_of(request.query, _ANY)
         await writing.set_data(client, path, data, version, bytes_max=self._page.frame_bytes_max)
         return Response(content=b"OK\n")
 
     async def _delete(self, request: Request) -> Response:
-        path = parameters.checked(request.rest).decode()
+        path = parameters.valid_path(request.rest).decode()
         client, _ = await self._page.client(request, sets_cookie=False)
-        writing.demand_room_for_path(path, self._page.frame_bytes_max)
+        writing.check_path_size(path, self._page.frame_bytes_max)
         await client.delete(path, version=parameters.version_of(request.query, _ANY))
         return Response(status=204)
 

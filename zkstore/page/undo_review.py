@@ -37,7 +37,7 @@ def value(undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> dict[str, Any]
         "count": len(steps),
         "counts": {verb: count for verb, count in counts.items() if count or verb != StepVerb.ADVANCE.value},
         "steps": [_step_value(step) for step in steps[:_SHOWN_MAX]],
-        "is_at_once": executor.is_at_once(undo.plan, bytes_max),
+        "is_at_once": executor.is_atomic(undo.plan, bytes_max),
         "ephemerals": undo.plan.ephemerals,
     }
 
@@ -70,6 +70,8 @@ def _begin_of_change(before: bytes, after: bytes) -> int:
 
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> list[str]:
     """Apply the plan. Raises ChangedSinceError, without writing, if a znode that was shown has changed."""
-    executor.demand_room(undo.plan, bytes_max)
-    await executor.compared(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)  # the writes themselves check all versions
-    return await executor.carry_out(client, undo.plan, bytes_max=bytes_max)
+    executor.check_request_sizes(undo.plan, bytes_max)
+    await executor.verify_unchanged(
+        client, undo.plan.written[:_SHOWN_MAX], _ADVICE
+    )  # the writes themselves check all versions
+    return await executor.execute(client, undo.plan, bytes_max=bytes_max)

@@ -29,7 +29,7 @@ _VISITORS_MAX: Final = 1000
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
-class Visitor:
+class WebUser:
     """One browser with a cookie, or all callers without a cookie that have the same address and identities.
 
     Attributes:
@@ -53,17 +53,17 @@ class LogIn(NamedTuple):
     password: str = ""
 
 
-class Visitors:
+class WebUsers:
     """One server's users. `cookie` is unique to the server, as browsers send a host's cookies to all its ports."""
 
     def __init__(self, cookie: str, settings: ReplicaSettings | None) -> None:
         self.cookie = cookie
         self._settings = settings
-        self._known: dict[str, Visitor] = {}
-        self._shared: WeakValueDictionary[tuple[str, tuple[Identity, ...]], Visitor] = WeakValueDictionary()
-        self._owner = Visitor("", (SUPER,))
+        self._known: dict[str, WebUser] = {}
+        self._shared: WeakValueDictionary[tuple[str, tuple[Identity, ...]], WebUser] = WeakValueDictionary()
+        self._owner = WebUser("", (SUPER,))
 
-    def of(self, request: Request) -> Visitor | None:
+    def of(self, request: Request) -> WebUser | None:
         """Return the user that sent a request, or None for a new caller that is not the owner."""
         now_s = trio.current_time()
         visitor = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
@@ -76,30 +76,30 @@ class Visitors:
             visitor.seen_s = now_s
         return visitor
 
-    def create(self) -> Visitor:
+    def create(self) -> WebUser:
         """Create a user. If there are too many, evict the least recently seen one."""
-        visitor = Visitor(secrets.token_urlsafe(24), seen_s=trio.current_time())
+        visitor = WebUser(secrets.token_urlsafe(24), seen_s=trio.current_time())
         self._known[visitor.token] = visitor
         while len(self._known) > _VISITORS_MAX:
             self.remove(min(self._known.values(), key=lambda each: each.seen_s))
         return visitor
 
-    def shared(self, address: str, identities: tuple[Identity, ...]) -> Visitor:
+    def shared(self, address: str, identities: tuple[Identity, ...]) -> WebUser:
         """Return the user shared by all callers with this address and these identities. It lives as long as its
         session.
         """
-        visitor = self._shared.setdefault((address, identities), Visitor("", identities))
+        visitor = self._shared.setdefault((address, identities), WebUser("", identities))
         visitor.seen_s = trio.current_time()
         return visitor
 
-    def remove(self, visitor: Visitor) -> None:
+    def remove(self, visitor: WebUser) -> None:
         """Remove a user that has logged out or expired."""
         visitor.has_left = True
         self._known.pop(visitor.token, None)
         if visitor is self._owner:
-            self._owner = Visitor("", (SUPER,))
+            self._owner = WebUser("", (SUPER,))
 
-    def headers(self, request: Request, visitor: Visitor) -> Mapping[str, str]:
+    def headers(self, request: Request, visitor: WebUser) -> Mapping[str, str]:
         """Return the headers that set the user's cookie."""
         return request.set_cookie(self.cookie, visitor.token)
 
@@ -115,11 +115,11 @@ class Visitors:
                 raise error
             return [SUPER]
         if log_in.scheme == "sasl":
-            return identification.prove_sasl_user(settings, log_in.user, log_in.password)
+            return identification.verify_sasl_password(settings, log_in.user, log_in.password)
         if log_in.scheme != "digest" or not log_in.user:
             raise AuthFailedError
         credential = f"{log_in.user}:{log_in.password}".encode()
-        return identification.prove(settings, "digest", credential, acls.ip_identity(request.acl_address))
+        return identification.verify_credential(settings, "digest", credential, acls.ip_identity(request.acl_address))
 
     def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
         """Replace user:password with user:hash in an ACL. The former would match no user, and would expose the

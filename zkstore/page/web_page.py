@@ -25,7 +25,7 @@ from zkstore.net.http import guard
 from zkstore.net.http.messages import HTML, Request, Response
 from zkstore.net.http.routes import Route
 
-FirstAnswers = Callable[[Request], Awaitable[Mapping[str, bytes]]]
+PreloadedResponses = Callable[[Request], Awaitable[Mapping[str, bytes]]]
 """Returns the JSON responses that the browser needs first, keyed by URL."""
 
 _WEB: Final = resources.files(__package__).joinpath("web")
@@ -45,7 +45,7 @@ _ROWS_MAX: Final = 60
 _ROOT: Final = {"name": "/", "num_children": 0}
 
 
-def routes(first_answers: FirstAnswers | None = None) -> list[Route]:
+def routes(first_answers: PreloadedResponses | None = None) -> list[Route]:
     """Return the routes for the HTML, the script and the icon. Without preloaded responses, the browser fetches all
     data.
     """

@@ -20,9 +20,9 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, pipelining, planner, subtrees
 from zkstore.client.restoring.planner import RecordChange
-from zkstore.client.session.connection import dial_within
+from zkstore.client.session.connection import dial_in_process
 from zkstore.client.session.state import SessionState
-from zkstore.client.transaction import create_operation, in_parts
+from zkstore.client.transaction import create_operation, in_batches
 from zkstore.errors import (
     BadVersionError,
     ClientError,
@@ -34,11 +34,11 @@ from zkstore.errors import (
 from zkstore.exchange import jsonlines_reader
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl, Identity, has_super
-from zkstore.model.paths import is_at_or_below, is_zookeepers, parent_of
+from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
 from zkstore.net.http import memory
-from zkstore.page.visitors import Visitor
+from zkstore.page.visitors import WebUser
 from zkstore.past.tree_at import TreeAt
 from zkstore.wire.records import DeleteRequest, SetAclRequest, SetDataRequest
 
@@ -70,7 +70,7 @@ _WRITE_BYTES: Final = 50
 _HEADER_BYTES: Final = 8  # a request's xid and opcode
 
 
-class Sessions:
+class UserSessions:
     """The users' client sessions, limited to `count_max` because each uses descriptors. `run` must be running."""
 
     def __init__(self, adopt: Adopt, count_max: int) -> None:
@@ -79,8 +79,8 @@ class Sessions:
         self._count = 0
         self._close_events: dict[Client, trio.Event] = {}
         self._nursery: trio.Nursery | None = None
-        self._clients: dict[Visitor, Client] = {}
-        self._opening: dict[Visitor, trio.Lock] = {}
+        self._clients: dict[WebUser, Client] = {}
+        self._opening: dict[WebUser, trio.Lock] = {}
         self._busy: list[Client] = []
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -90,7 +90,7 @@ class Sessions:
             task_status.started()
             await trio.sleep_forever()
 
-    async def client(self, visitor: Visitor, peer: tuple[str, int]) -> Client:
+    async def client(self, visitor: WebUser, peer: tuple[str, int]) -> Client:
         """Return the user's client, opening a session if needed. Raises ClientError if the server is not serving."""
         async with self._opening.setdefault(visitor, trio.Lock()):
             client = self._clients.get(visitor)
@@ -112,7 +112,7 @@ class Sessions:
         finally:
             self._busy.remove(client)
 
-    def close(self, visitor: Visitor) -> None:
+    def close(self, visitor: WebUser) -> None:
         """Close a user's session. The next write opens a new one."""
         if (client := self._clients.pop(visitor, None)) is not None:
             self._close_events[client].set()
@@ -124,7 +124,7 @@ class Sessions:
                 self.close(min(self._clients, key=self._eviction_key))
             await trio.sleep(_CLOSING_S)
 
-    def _eviction_key(self, visitor: Visitor) -> tuple[bool, bool, bool, float]:
+    def _eviction_key(self, visitor: WebUser) -> tuple[bool, bool, bool, float]:
         """Return the key that orders sessions for eviction, lowest first.
 
         Even a busy session can be evicted, because an attacker could keep every session waiting for the rest of an
@@ -134,9 +134,9 @@ class Sessions:
         return has_super(visitor.identities), is_busy, bool(visitor.streams), visitor.seen_s
 
     async def _run_session(
-        self, visitor: Visitor, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]
+        self, visitor: WebUser, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]
     ) -> None:
-        dial = dial_within(lambda server_end: self._adopt(server_end, peer, visitor.identities))
+        dial = dial_in_process(lambda server_end: self._adopt(server_end, peer, visitor.identities))
         own = None
         await self._make_room()
         self._count += 1
@@ -164,11 +164,11 @@ class Sessions:
             if visitor not in self._clients and not self._is_opening(visitor):
                 self._opening.pop(visitor, None)
 
-    def _is_opening(self, visitor: Visitor) -> bool:
+    def _is_opening(self, visitor: WebUser) -> bool:
         lock = self._opening.get(visitor)
         return lock is not None and lock.locked()
 
-    def _is_active(self, visitor: Visitor) -> bool:
+    def _is_active(self, visitor: WebUser) -> bool:
         return bool(visitor.streams) or trio.current_time() - visitor.seen_s < _LINGER_S
 
 
@@ -177,7 +177,7 @@ def _check_size(path: str, body: bytes, bytes_max: int) -> None:
         raise RequestTooLargeError(path, size, bytes_max)
 
 
-def demand_room_for_path(path: str, bytes_max: int) -> None:
+def check_path_size(path: str, bytes_max: int) -> None:
     """Raise RequestTooLargeError if the path alone is too long for a read or delete request."""
     _check_size(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
 
@@ -196,7 +196,7 @@ async def set_data(client: Client, path: str, data: bytes | None, version: int, 
     return await client.set(path, data, version=version)
 
 
-async def demand_same(client: Client, path: str, czxid: int | None) -> None:
+async def require_same_znode(client: Client, path: str, czxid: int | None) -> None:
     """Raise BadVersionError if the znode was recreated since the user read its `czxid`.
 
     A recreated znode counts its versions from 0 again, so a version check cannot detect this.
@@ -213,7 +213,7 @@ async def set_acl(
     client: Client, tree: TreeAt, path: str, acl: tuple[Acl, ...], version: int, *, with_subtree: bool, bytes_max: int
 ) -> int:
     """Set a znode's ACL if `version` matches, and optionally its descendants' ACLs. Return how many were set."""
-    descendants = (await below(client, tree, path))[:-1] if with_subtree else []
+    descendants = (await subtree_paths(client, tree, path))[:-1] if with_subtree else []
     longest = max([path, *descendants], key=lambda each: len(each.encode()))
     _check_size(longest, SetAclRequest(longest.encode(), acl, version).encode(), bytes_max)
     await client.set_acl(path, acl, version=version)
@@ -225,18 +225,18 @@ async def set_acl(
             return False
         return True
 
-    return 1 + sum([is_set async for _, is_set in pipelining.answers(descendants, set_one)])
+    return 1 + sum([is_set async for _, is_set in pipelining.pipelined(descendants, set_one)])
 
 
 async def delete(client: Client, tree: TreeAt, path: str, version: int, count: int) -> int:
     """Delete a subtree, if it still has the `count` znodes that the user confirmed. Return that count."""
-    paths = await below(client, tree, path)
+    paths = await subtree_paths(client, tree, path)
     if len(paths) != count:
         raise ConflictError(f"there are {len(paths)} znodes at and below {path} now, not {count}")
     if count == 1:
         await client.delete(path, version=version)
         return 1
-    for part in in_parts(paths, lambda each: len(each.encode()) + _WRITE_BYTES, _DELETED_MAX):
+    for part in in_batches(paths, lambda each: len(each.encode()) + _WRITE_BYTES, _DELETED_MAX):
         transaction = client.transaction()
         for each in part:
             transaction.delete(each)
@@ -244,7 +244,7 @@ async def delete(client: Client, tree: TreeAt, path: str, version: int, count: i
     return len(paths)
 
 
-async def below(client: Client, tree: TreeAt, path: str) -> list[str]:
+async def subtree_paths(client: Client, tree: TreeAt, path: str) -> list[str]:
     """Return a subtree's paths, children before parents. Raises ConflictError if there are too many.
 
     The server's own `tree` shows which znodes are leaves. Listing each of thousands through the client would take many
@@ -272,7 +272,7 @@ async def below(client: Client, tree: TreeAt, path: str) -> list[str]:
 
 
 @contextmanager
-def making(path: str) -> Iterator[None]:
+def explain_missing_parent(path: str) -> Iterator[None]:
     """Name the missing parent when creating `path` fails. The server's error names only the new znode."""
     try:
         yield
@@ -293,37 +293,37 @@ async def copy(
     """
     if (target + "/").startswith(path.rstrip("/") + "/"):
         raise ConflictError(f"{target} is {path} itself, or is below it")
-    if is_zookeepers(path.encode()):
+    if is_reserved(path.encode()):
         raise ConflictError(f"{path} belongs to the server, and cannot be copied or moved")
     await client.sync()
     source = await _read(client, tree, path)
     if moves and (living := next((each for each in source if planner.is_ephemeral(source[each])), None)):
         raise ConflictError(f"{living.decode()} is ephemeral: it cannot be moved")
-    wanted, _ = subtrees.placed(source.items(), path.encode(), target.encode())
+    wanted, _ = subtrees.relocated(source.items(), path.encode(), target.encode())
     if not wanted:
         raise NoNodeError(path)
     there = await _read(client, tree, target)
     leaving = [RecordChange(each, record, None) for each, record in source.items()] if moves else []
     fresh = [RecordChange(each, None, record) for each, record in (there | wanted).items()]
     whole = await trio.to_thread.run_sync(planner.plan, leaving + fresh)
-    executor.demand_room(whole, bytes_max)
+    executor.check_request_sizes(whole, bytes_max)
     is_small = executor.fits(whole, bytes_max) and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
     if is_small and not there:
-        with making(target):
-            return len(wanted), await executor.carry_out(client, whole, bytes_max=bytes_max)
+        with explain_missing_parent(target):
+            return len(wanted), await executor.execute(client, whole, bytes_max=bytes_max)
 
     is_copied = moves and wanted.keys() < there.keys()  # a move that was interrupted while deleting the source
     can_be_cut_off = not is_small or any(step.acl != OPEN_ACL or step.counter for step in whole.steps)
     part, full = (wanted, there) if is_copied else (there, wanted)
-    is_alike = all(each in full and planner.is_begun(record, full[each]) for each, record in part.items())
+    is_alike = all(each in full and planner.is_partly_restored(record, full[each]) for each, record in part.items())
     if not (can_be_cut_off and is_alike):
         raise NodeExistsError(target)
     warnings: list[str] = []
     if not is_copied:  # finish the copy before deleting any source znode
-        with making(target):
+        with explain_missing_parent(target):
             _, warnings = await _fill(client, there, wanted, bytes_max)
     try:
-        await executor.carry_out(client, await trio.to_thread.run_sync(planner.plan, leaving), bytes_max=bytes_max)
+        await executor.execute(client, await trio.to_thread.run_sync(planner.plan, leaving), bytes_max=bytes_max)
     except ZkStoreError as error:
         error.add_note(f"{target} is complete, but {path} is not deleted yet")
         raise
@@ -355,15 +355,15 @@ async def _fill(
     """Write the wanted znodes, leaving all others unchanged. Return the number of writes, and warnings."""
     changes = await subtrees.changes(client, {path: there[path] for path in there.keys() & wanted.keys()}, wanted)
     plan = await trio.to_thread.run_sync(lambda: planner.plan(changes, checks_versions=False))
-    executor.demand_room(plan, bytes_max)
-    return len(plan.steps), await executor.carry_out(client, plan, bytes_max=bytes_max)
+    executor.check_request_sizes(plan, bytes_max)
+    return len(plan.steps), await executor.execute(client, plan, bytes_max=bytes_max)
 
 
-async def bring_in(client: Client, file: bytes, target: str, bytes_max: int) -> tuple[int, list[str]]:
+async def import_subtree(client: Client, file: bytes, target: str, bytes_max: int) -> tuple[int, list[str]]:
     """Import an export file with its root at `target`. Return the number of writes, and warnings."""
     wanted = await trio.to_thread.run_sync(_wanted_of, file, target)
     there = {name: record async for path, record in subtrees.read(client, target) if (name := path.encode()) in wanted}
-    with making(target):
+    with explain_missing_parent(target):
         return await _fill(client, there, wanted, bytes_max)
 
 
@@ -378,4 +378,4 @@ def _wanted_of(file: bytes, target: str) -> dict[bytes, bytes]:
     top = min(records, key=len)
     if any(not is_at_or_below(path, top) for path in records):
         raise ConflictError("the znodes in this file have no common root; export one subtree")
-    return subtrees.placed(records.items(), top, target.encode())[0]
+    return subtrees.relocated(records.items(), top, target.encode())[0]

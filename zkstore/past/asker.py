@@ -29,7 +29,7 @@ from zkstore.model.record import acl_of, czxid_of, stat_of
 from zkstore.past.tree_at import RecordOf, TreeAt
 
 
-class Sight(Enum):
+class Visibility(Enum):
     """How a past znode appears to a caller."""
 
     VISIBLE = 0
@@ -62,25 +62,25 @@ class HistoryAccess(NamedTuple):
 
     # --- values -------------------------------------------------------------------------------------
 
-    def visibility(self, zxid: int, then: bytes | None, today: bytes | None) -> Sight:
+    def visibility(self, zxid: int, then: bytes | None, today: bytes | None) -> Visibility:
         """Return how a znode that the caller has named appears to it at `zxid`."""
         if self.is_super:
-            return Sight.ABSENT if then is None else Sight.VISIBLE
+            return Visibility.ABSENT if then is None else Visibility.VISIBLE
         if today is None:
-            return Sight.ABSENT
+            return Visibility.ABSENT
         if not self.has_permission(acls.READ, acl_of(today)):
             # This also covers a znode created after `zxid`, so that the reply reveals nothing about an earlier one.
-            return Sight.FORBIDDEN
-        if then is None or not lives_since(zxid, today):
-            return Sight.ABSENT
-        return Sight.VISIBLE if self.has_permission(acls.READ, acl_of(then)) else Sight.FORBIDDEN
+            return Visibility.FORBIDDEN
+        if then is None or not has_existed_since(zxid, today):
+            return Visibility.ABSENT
+        return Visibility.VISIBLE if self.has_permission(acls.READ, acl_of(then)) else Visibility.FORBIDDEN
 
     def visible_record(self, path: bytes, zxid: int, then: bytes | None, today: bytes | None) -> bytes:
         """Return `then` if the caller may see it. Otherwise raise NoAuthError or NoNodeError."""
         sight = self.visibility(zxid, then, today)
-        if sight is Sight.FORBIDDEN:
+        if sight is Visibility.FORBIDDEN:
             raise NoAuthError(path)
-        if sight is Sight.ABSENT or then is None:
+        if sight is Visibility.ABSENT or then is None:
             raise NoNodeError(path)
         return then
 
@@ -124,7 +124,7 @@ class HistoryAccess(NamedTuple):
 
     def may_copy(self, zxid: int, then: bytes, today: bytes | None) -> bool:
         """Return whether the caller may see the entire znode, including the digests in its ACL."""
-        if self.visibility(zxid, then, today) is not Sight.VISIBLE:
+        if self.visibility(zxid, then, today) is not Visibility.VISIBLE:
             return False
         acl = acl_of(then)
         return not any(entry.scheme == "digest" for entry in acl) or self._has_admin(acl, today)
@@ -136,7 +136,7 @@ class HistoryAccess(NamedTuple):
 
     def may_list_child(self, zxid: int, today: bytes | None) -> bool:
         """Return whether a child that existed at `zxid` may be listed under its visible parent."""
-        return self.is_super or lives_since(zxid, today)
+        return self.is_super or has_existed_since(zxid, today)
 
     def may_discover(
         self, tree: TreeAt, path: bytes, today_of: RecordOf, open_parents: dict[bytes, bool], top: bytes = ROOT
@@ -179,7 +179,7 @@ class HistoryAccess(NamedTuple):
         if self.is_super:
             return True
         today = today_of(path)
-        if not lives_since(zxid, today):
+        if not has_existed_since(zxid, today):
             return False
         while today is not None and self.has_permission(acls.READ, acl_of(today)):
             then = acl_then(path) if stat_of(today).aversion else None
@@ -192,6 +192,6 @@ class HistoryAccess(NamedTuple):
         return False
 
 
-def lives_since(zxid: int, today: bytes | None) -> bool:
+def has_existed_since(zxid: int, today: bytes | None) -> bool:
     """Return whether the current znode already existed at `zxid`, and so has not been re-created since."""
     return today is not None and czxid_of(today) <= zxid

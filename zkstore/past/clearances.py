@@ -23,7 +23,7 @@ from zkstore.wire.segment import Segment
 _CACHE_SIZE: Final = 16  # The number of results in the cache.
 
 
-class TreeThen(Protocol):
+class FullTree(Protocol):
     """The complete tree at one zxid, such as an `inspection.view.View`."""
 
     zxid: int
@@ -47,7 +47,7 @@ class _Result(NamedTuple):
     obstacle: bytes | None
 
 
-class Clearances:
+class CopyCheck:
     """Checks whether a caller may copy a tree, and caches the most recent results.
 
     The first two arguments are methods of `HistoryFiles`. `today` reads the current tree.
@@ -64,7 +64,7 @@ class Clearances:
         self._today = today
         self._results: dict[tuple[int, HistoryAccess], _Result] = {}
 
-    def may_copy_all(self, asker: HistoryAccess, view: TreeThen, end_zxid: int) -> bool:
+    def may_copy_all(self, asker: HistoryAccess, view: FullTree, end_zxid: int) -> bool:
         """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
         if asker.is_super:
             return True
@@ -80,7 +80,7 @@ class Clearances:
             del self._results[next(iter(self._results))]
         return obstacle is None
 
-    def _candidates(self, view: TreeThen, result: _Result | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
+    def _candidates(self, view: FullTree, result: _Result | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
         """Return the znodes to check. If the tree has any obstacle, one is expected among them."""
         if result is None:
             return view.znodes()
@@ -107,7 +107,7 @@ class Clearances:
         }
 
     def _find_obstacle(
-        self, asker: HistoryAccess, view: TreeThen, znodes: Iterable[tuple[bytes, bytes]]
+        self, asker: HistoryAccess, view: FullTree, znodes: Iterable[tuple[bytes, bytes]]
     ) -> bytes | None:
         today, zxid = self._today, view.zxid
         return next((path for path, record in znodes if not asker.may_copy(zxid, record, today(path))), None)

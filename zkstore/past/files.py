@@ -26,7 +26,7 @@ _PAUSE_S: Final = 0.01
 _SOURCE_S_MAX: Final = 5.0  # A source is reopened at this age, so that it reflects the current files.
 
 
-class Files:
+class HistoryFiles:
     """The open sources and views of one data directory, snapshot or backup."""
 
     def __init__(

@@ -18,16 +18,16 @@ import msgpack
 from zkstore.errors import MovedOnError, StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.forgetting import stand_in
+from zkstore.model.forgetting import placeholder
 from zkstore.model.paths import CONFIG, is_at_or_below
 from zkstore.model.record import acl_of, stat_of
 from zkstore.model.txns import MULTI, SET_ACL
-from zkstore.past.asker import HistoryAccess, lives_since
-from zkstore.past.files import Files
-from zkstore.past.quick import base_of
+from zkstore.past.asker import HistoryAccess, has_existed_since
+from zkstore.past.files import HistoryFiles
+from zkstore.past.quick import base_zxid_for
 from zkstore.past.tree_at import RecordOf
 from zkstore.replica import mirror_entries
-from zkstore.replica.mirror_entries import CREATES, Entry, MayRead, Step, Telling
+from zkstore.replica.mirror_entries import CREATES, Entry, EntryBuilder, MayRead, Step
 from zkstore.replica.mirrors import Gap, Piece
 from zkstore.wire import mirror
 from zkstore.wire import segment as segments_
@@ -38,7 +38,7 @@ _SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, 
 _RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
 
 
-def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAccess, today: RecordOf) -> Piece:
+def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, asker: HistoryAccess, today: RecordOf) -> Piece:
     """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None
@@ -56,12 +56,12 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAccess
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
     may_read = cache(partial(asker.has_permission, acls.READ))
-    builder = Telling(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
+    builder = EntryBuilder(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
     entries = builder.entries(steps)
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
     values = [entry for entry in entries if entry[0] in (mirror.CREATED, mirror.SET)]
-    if any(entry[3] and entry[3] == stand_in(entry[3]) for entry in values):
+    if any(entry[3] and entry[3] == placeholder(entry[3]) for entry in values):
         raise StorageError("values were forgotten")
     checked = values if gap.is_trusted else entries
     if not (gap.is_trusted or asker.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
@@ -73,7 +73,7 @@ def next_piece(files: Files, past_acls: PastAcls, gap: Gap, asker: HistoryAccess
 
 def _znode_still_exists(entry: Entry, today: RecordOf) -> bool:
     # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
-    return entry[0] != mirror.DELETED and lives_since(entry[1], today(entry[2]))
+    return entry[0] != mirror.DELETED and has_existed_since(entry[1], today(entry[2]))
 
 
 def _check_ticket(gap: Gap, first: Segment) -> None:
@@ -89,14 +89,14 @@ def _steps(segment: Segment, top: bytes) -> list[Step]:
     return mirror_entries.steps_by_top(segment.first_zxid, segments_.fields(segment), (top,)).get(top, [])
 
 
-class PastAcls:
+class AclHistory:
     """Finds a znode's past ACL without rebuilding the whole past tree, which takes seconds.
 
     It reads the log once for all mirrors, starting at a checkpoint or snapshot, and records each ACL that is set. It
     skips znodes that are created with the open ACL, which nearly all are.
     """
 
-    def __init__(self, files: Files) -> None:
+    def __init__(self, files: HistoryFiles) -> None:
         self._files = files
         self._base_zxid = self._read_to = -1
         self._recorded: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
@@ -128,7 +128,7 @@ class PastAcls:
         return acl_of(record)
 
     def _scan_log(self, gap: Gap) -> None:
-        base_zxid = base_of(self._files.source_up_to(gap.end_zxid).info, gap.after_zxid)
+        base_zxid = base_zxid_for(self._files.source_up_to(gap.end_zxid).info, gap.after_zxid)
         if base_zxid is None:
             raise StorageError(f"the tree as of {gap.after_zxid:#x} is not kept")
         if not self._base_zxid <= base_zxid <= self._read_to or self._count > _RECORDED_ACLS_MAX:

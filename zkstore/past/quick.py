@@ -19,7 +19,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple
 
 from zkstore.errors import StorageError
-from zkstore.inspection.facts import SourceFacts
+from zkstore.inspection.facts import SourceInfo
 from zkstore.inspection.overlay import partial_tree
 from zkstore.model import apply
 from zkstore.model import paths as paths_
@@ -56,13 +56,18 @@ _PLACEHOLDER: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 _ZXID: Final = itemgetter(0)
 
 
-class QuickTree:
+class PartialTree:
     """A `TreeAt` for `zxid` that computes only the znodes that are requested."""
 
     is_now = False
 
     def __init__(
-        self, zxid: int, now: Callable[[], TreeAt], whole: Callable[[], TreeAt], growth: GrownZnodes, trail: Trail
+        self,
+        zxid: int,
+        now: Callable[[], TreeAt],
+        whole: Callable[[], TreeAt],
+        growth: ChildCreationIndex,
+        trail: ZnodeTracer,
     ) -> None:
         """`whole` builds the complete tree at `zxid`, which is slow. `trail` must start at or before `zxid`."""
         self.zxid = zxid
@@ -139,7 +144,7 @@ class QuickTree:
             self._known.update((path, whole.get(path)) for path in left)
 
 
-def base_of(facts: SourceFacts, zxid: int) -> int | None:
+def base_zxid_for(facts: SourceInfo, zxid: int) -> int | None:
     """Return the zxid of the latest checkpoint or snapshot from which the log leads to `zxid`.
 
     Return None if the tree at `zxid` is not available.
@@ -164,7 +169,7 @@ class _ChildCzxids(NamedTuple):
     czxids: array[int]
 
 
-class GrownZnodes:
+class ChildCreationIndex:
     """Caches the czxids of some znodes' children, so that only the first query about each parent is slow."""
 
     def __init__(self, looked_at_max: int) -> None:
@@ -226,7 +231,7 @@ def _start(stat: Stat, base: TreeAt, path: bytes) -> Stat:
     return stat._replace(cversion=0, aversion=0, num_children=0, pzxid=stat.czxid)
 
 
-class Trail:
+class ZnodeTracer:
     """Records the changes of selected znodes since `base`, a complete tree.
 
     Attributes:
@@ -238,8 +243,8 @@ class Trail:
         self.base = base
         self._segments = segments
         self._opened: set[bytes] = set()
-        self._incarnations: dict[bytes, list[Life]] = {}
-        self._current: dict[bytes, Life] = {}
+        self._incarnations: dict[bytes, list[Incarnation]] = {}
+        self._current: dict[bytes, Incarnation] = {}
         self._read_to = 0
         self.kept_bytes = 0
 
@@ -277,7 +282,7 @@ class Trail:
         stayed = [name for name in before if name not in moved]
         return sorted(stayed + [name for name, is_there in moved.items() if is_there])
 
-    def _incarnation_at(self, path: bytes, zxid: int) -> Life:
+    def _incarnation_at(self, path: bytes, zxid: int) -> Incarnation:
         incarnations = self._incarnations[path]
         return incarnations[bisect_right(incarnations, zxid, key=_BEGIN) - 1]
 
@@ -293,7 +298,7 @@ class Trail:
             self._start(path, base.zxid, base.get(path))
 
     def _start(self, path: bytes, zxid: int, start: Any) -> None:
-        incarnation = Life(path, zxid, start, has_names=path in self._opened)
+        incarnation = Incarnation(path, zxid, start, has_names=path in self._opened)
         self._incarnations.setdefault(path, []).append(incarnation)
         self._current[b"" if path == ROOT else path] = incarnation
 
@@ -342,7 +347,7 @@ class Trail:
             self.kept_bytes += _INCARNATION_BYTES
 
 
-class Life:
+class Incarnation:
     """The changes of one znode from its creation, or from the tracer's base, until it is deleted.
 
     Attributes:

@@ -47,10 +47,10 @@ def zxid_of(moment: str, end_zxid: int, source: Callable[[], Source]) -> int:
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = moments.zxid_of(moment)
-    return min(source().resolve(moment), end_zxid) if zxid is None else reached(zxid, end_zxid)
+    return min(source().resolve(moment), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 
-def reached(zxid: int, end_zxid: int) -> int:
+def check_in_history(zxid: int, end_zxid: int) -> int:
     """Return `zxid`, or raise StorageError if it is beyond the end of history."""
     if not 0 <= zxid <= end_zxid:
         raise StorageError(f"there is no {zxid:#x} yet: history ends at {end_zxid:#x}")

@@ -17,10 +17,10 @@ from zkstore.inspection.view import View
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
-from zkstore.past.files import Files, Guard
-from zkstore.past.quick import KEPT_BYTES_MAX, GrownZnodes, QuickTree, Trail, base_of
+from zkstore.past.files import Guard, HistoryFiles
+from zkstore.past.quick import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
 from zkstore.past.tree_at import TreeAt, zxid_of
-from zkstore.storage.facts import ForgottenNote
+from zkstore.storage.facts import ErasureRecord
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
@@ -131,7 +131,7 @@ class TreeInFiles:
         return self._view.slices(below)
 
 
-class Trees:
+class TreeHistory:
     """Gives access to every tree that a data directory, snapshot or backup contains.
 
     Attributes:
@@ -149,14 +149,14 @@ class Trees:
         self.times_ms: dict[int, int] = {}
         self.place = place
         self._today = today
-        self._files = Files(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
+        self._files = HistoryFiles(place, log_directory, guard, stays_open=True)  # A long query can outlive its source.
         self._is_stale = False
-        self._forgotten: list[ForgottenNote] = []
+        self._forgotten: list[ErasureRecord] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
         self._names_then: dict[tuple[int, bytes], list[bytes]] = {}
-        self._partial_trees: dict[int, QuickTree] = {}
-        self._tracers: dict[int, Trail] = {}
-        self._child_index = GrownZnodes(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
+        self._partial_trees: dict[int, PartialTree] = {}
+        self._tracers: dict[int, ZnodeTracer] = {}
+        self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
         self._resolved: dict[str, int] = {}
 
     @property
@@ -182,19 +182,21 @@ class Trees:
             return self.current()
         zxid = self.resolve(moment)
         if zxid not in self._partial_trees:
-            base_zxid = base_of(self.source().info, zxid)
+            base_zxid = base_zxid_for(self.source().info, zxid)
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             trail = self._tracer(base_zxid)
-            self._partial_trees[zxid] = QuickTree(
+            self._partial_trees[zxid] = PartialTree(
                 zxid, self.current, lambda: self._full_tree(zxid), self._child_index, trail
             )
             while len(self._partial_trees) > _PARTIAL_TREES_MAX:
                 del self._partial_trees[next(iter(self._partial_trees))]
         return self._partial_trees[zxid]
 
-    def _tracer(self, base_zxid: int) -> Trail:
-        trail = self._tracers.pop(base_zxid, None) or Trail(lambda: self._full_tree(base_zxid), self._files.segments)
+    def _tracer(self, base_zxid: int) -> ZnodeTracer:
+        trail = self._tracers.pop(base_zxid, None) or ZnodeTracer(
+            lambda: self._full_tree(base_zxid), self._files.segments
+        )
         self._tracers[base_zxid] = trail
         while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
             del self._tracers[next(iter(self._tracers))]

@@ -24,7 +24,7 @@ from zkstore.model.txns import paths_of
 from zkstore.past import walk
 from zkstore.past.asker import HistoryAccess
 from zkstore.past.tree_at import TreeAt
-from zkstore.past.trees import Trees
+from zkstore.past.trees import TreeHistory
 
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 
@@ -61,7 +61,7 @@ class LiveUndo(NamedTuple):
     Each method may raise StorageError. It raises NoNodeError or NoAuthError unless the caller may see every change.
     """
 
-    trees: Trees
+    trees: TreeHistory
     asker: HistoryAccess
     top: bytes
 
@@ -100,7 +100,7 @@ class LiveUndo(NamedTuple):
             self._check_visible(now, then, undone)
         changes.update((change.path, change) for change in undone)
         plan = planner.plan(sorted(changes.values(), key=_order_of_creation))
-        planner.demand_childless(plan.changes)
+        planner.check_childless(plan.changes)
         return Undo(plan, then.zxid)
 
     def _check_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
@@ -135,7 +135,9 @@ def _paths_of_txn(source: Source, zxid: int) -> list[bytes]:
             f"{zxids.text(zxid)} changed the ensemble's members", advice="Change them back with reconfig in the shell"
         )
     if not paths:
-        raise StorageError(f"{zxids.text(zxid)} is a txn of kind {txn_listing.NAMES[txn.kind]}; it changed no znode")
+        raise StorageError(
+            f"{zxids.text(zxid)} is a txn of kind {txn_listing.TXN_TYPE_NAMES[txn.kind]}; it changed no znode"
+        )
     return paths
 
 
@@ -151,7 +153,7 @@ def _changes(now: TreeAt | View, then: TreeAt | View, paths: Iterable[bytes]) ->
 def _needs_undo(change: RecordChange) -> bool:
     """Return whether the znode differs and is not maintained by the server."""
     is_there_still = change.now is not None and change.then is not None
-    return change.now != change.then and not quota_paths.is_beyond_undo(change.path, is_there_still=is_there_still)
+    return change.now != change.then and not quota_paths.is_exempt_from_undo(change.path, is_there_still=is_there_still)
 
 
 def _with_missing_parents(now: TreeAt, then: TreeAt, paths: Iterable[bytes]) -> set[bytes]:

@@ -37,7 +37,7 @@ from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
 
 if TYPE_CHECKING:
-    from zkstore.past.trees import Trees
+    from zkstore.past.trees import TreeHistory
 
 Event: TypeAlias = tuple[int, int, int, bytes]
 """(zxid, time in ms, event type, path)"""
@@ -66,8 +66,8 @@ def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) ->
     return {path for _, txn in source.txns(after_zxid, end_zxid) for path in paths_of(txn) if is_at_or_below(path, top)}
 
 
-def heard(
-    zxid: int, changes: list[tuple[Txn, bytes]], event_filter: Hearing | HearingBack | None
+def visible_changes(
+    zxid: int, changes: list[tuple[Txn, bytes]], event_filter: ForwardEventFilter | BackwardEventFilter | None
 ) -> list[tuple[Txn, bytes]]:
     """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
     if event_filter is None or not changes:
@@ -83,7 +83,7 @@ def heard(
 # --- forwards -----------------------------------------------------------------------------------------
 
 
-class Hearing:
+class ForwardEventFilter:
     """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
     def __init__(self, asker: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
@@ -115,7 +115,7 @@ def events(
     after_zxid: int,
     end_zxid: int,
     top: bytes,
-    event_filter: Hearing | None,
+    event_filter: ForwardEventFilter | None,
     answer_bytes: int,
 ) -> tuple[list[Event], int, int]:
     """List the events at or below `top` after `after_zxid`, without splitting a txn.
@@ -135,7 +135,7 @@ def events(
             if event_filter is not None:
                 event_filter.advance(txn)
             watched = [each for each in touched(txn, top) if type(each[0]) in EVENT_TYPES]
-            for part, path in heard(zxid, watched, event_filter):
+            for part, path in visible_changes(zxid, watched, event_filter):
                 listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
                 size += len(path) + _EVENT_BYTES
             if size > answer_bytes:
@@ -148,14 +148,14 @@ def events(
 # --- backwards ----------------------------------------------------------------------------------------
 
 
-class WalkBack:
+class BackwardScan:
     """Iterates over at most `txns_max` txns before the zxid `before`, newest first.
 
     Attributes:
         last: the zxid of the txn that was yielded last.
     """
 
-    def __init__(self, trees: Trees, before: str, txns_max: int) -> None:
+    def __init__(self, trees: TreeHistory, before: str, txns_max: int) -> None:
         self._source = trees.source()
         self._end = trees.end_zxid if not before else trees.resolve(before) - 1
         self._txns_max = txns_max
@@ -189,10 +189,10 @@ class WalkBack:
         return origins
 
 
-class HearingBack:
+class BackwardEventFilter:
     """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
 
-    def __init__(self, asker: HistoryAccess, trees: Trees, end_zxid: int) -> None:
+    def __init__(self, asker: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
         self._asker = asker
         self._trees = trees
         self._end_zxid = end_zxid

@@ -35,7 +35,7 @@ _AGAIN: Final = (  # With their caches, pip and uv would reuse the wheel that th
     "install zkstore again without the cache (pip install --force-reinstall --no-cache-dir; for uv, first"
     " uv cache clean zkstore)"
 )
-MEANINGS: Final = {
+STATE_DESCRIPTIONS: Final = {
     ExtensionState.USED: "with the C extension",
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
     ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a Python with the"

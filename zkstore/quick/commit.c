@@ -1,4 +1,4 @@
-/* Applies a segment's setData txns and plain creates and replies to them, as `Commits.commit` and `model.apply` do.
+/* Applies a segment's setData txns and plain creates and replies to them, as `Committer.commit` and `model.apply` do.
  * Also computes the change of the tree's digest. A function that returns NULL has changed nothing, and Python then
  * handles the txn. */
 #include "objects.h"
@@ -122,14 +122,14 @@ static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *wa
     for (PyObject *next; !PyErr_Occurred() && (next = end_of(waiting, 0)) && !IS(next, Proposal);) {
         PyObject *tree = GET(replica, Replica, tree), *record = NULL;
         bool is_get = IS(next, Deferred) && number(field(next, OPCODE)) == OP_GET_DATA;
-        if (is_get && !size_of(GET(GET(tree, Tree, late_counts), LateCounts, owed))) {
+        if (is_get && !size_of(GET(GET(tree, Tree, late_counts), DeferredCounts, owed))) {
             Span body = span(field(next, BODY));
             if (body.size > 5 && read32(body.at) == body.size - 5 && !body.at[body.size - 1])
                 record = plain_record(tree, (Span){body.at + 4, body.size - 5});
         }
         int64_t unsent = record ? NUMBER(conversation, ClientConnection, out_bytes) + REPLY_BYTES + span(record).size : 0;
         if (!record || unsent > NUMBER(conversation, ClientConnection, unsent_bytes_max)) {
-            CALL(py.answer_deferred, replica, conversation);
+            CALL(py.serve_deferred, replica, conversation);
             return;
         }
         ADD(conversation, ClientConnection, deferred_bytes, -number(field(next, ANSWER_BYTES)));

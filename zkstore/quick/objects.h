@@ -17,12 +17,12 @@
 
 /* Classes and constants, under the names that Python binds them to. */
 #define NAMES(X) \
-    X(ClientSocket) X(ClientConnection) X(Deferred) X(Stats) X(Forward) X(Leading) X(Learning) X(Origins) X(Outstanding) \
-    X(Proposal) X(Remote) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(LateCounts) X(Watches) \
+    X(ClientSocket) X(ClientConnection) X(Deferred) X(Stats) X(Forward) X(LeaderRole) X(LearnerRole) X(Origins) X(Outstanding) \
+    X(Proposal) X(RemoteRequester) X(Replica) X(ReplicaSettings) X(Session) X(SessionTracker) X(Tree) X(DeferredCounts) X(Watches) \
     X(SERVING) X(ENDED) X(CONFIG) X(ROOT) X(QUOTA_ROOT) X(OPEN_ACL) X(NEW_ZNODE) X(UNKNOWN_TXN) X(FORWARD) \
     X(PERSISTENT_END) X(SEQUENTIAL_END) X(RECEIVE_BYTES) X(LONG_BYTES) X(LARGE_BYTES) X(BACKPRESSURE_INTERVAL) \
     X(SOFT_UNSENT_BYTES) X(HEAVY_WRITES_BYTES) X(DEFERRED_BYTES_MAX) X(FORWARD_BATCH_BYTES) \
-    X(answer_deferred) X(is_blocked) X(crc32)
+    X(serve_deferred) X(is_blocked) X(crc32)
 
 #define SLOTS(X) \
     X(ClientSocket, channel) X(ClientSocket, conversation) X(ClientSocket, draining_until_ms) X(ClientSocket, interest) \
@@ -33,14 +33,14 @@
     X(ClientConnection, latency_total_ms) X(ClientConnection, long_request) X(ClientConnection, out) X(ClientConnection, out_bytes) \
     X(ClientConnection, paused) X(ClientConnection, peer) X(ClientConnection, received) X(ClientConnection, sent) \
     X(ClientConnection, session_id) X(ClientConnection, state) X(ClientConnection, unsent_bytes_max) X(ClientConnection, waiting) \
-    X(Stats, operations) X(Stats, received) X(LateCounts, owed) \
-    X(Leading, _has_remote) X(Leading, _open) X(Leading, origins) X(Leading, owners) X(Leading, proposed_zxid) \
-    X(Learning, _forwarded) X(Learning, _ticket) X(Learning, _touched) X(Learning, _unsent) \
-    X(Learning, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \
+    X(Stats, operations) X(Stats, received) X(DeferredCounts, owed) \
+    X(LeaderRole, _has_remote) X(LeaderRole, _open) X(LeaderRole, origins) X(LeaderRole, owners) X(LeaderRole, proposed_zxid) \
+    X(LearnerRole, _forwarded) X(LearnerRole, _ticket) X(LearnerRole, _touched) X(LearnerRole, _unsent) \
+    X(LearnerRole, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \
     X(Proposal, conversation) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
-    X(Remote, identities) X(Remote, is_local) X(Remote, link) X(Remote, server_id) X(Remote, session_id) \
-    X(Remote, ticket) \
+    X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) X(RemoteRequester, server_id) X(RemoteRequester, session_id) \
+    X(RemoteRequester, ticket) \
     X(Replica, audit) X(Replica, figures) X(Replica, frame_bytes_max) X(Replica, now_ms) X(Replica, outstanding) \
     X(Replica, outstanding_bytes) X(Replica, ready) X(Replica, refuses_growth) X(Replica, role) X(Replica, settings) \
     X(Replica, time_ms) X(Replica, tracker) X(Replica, tree) X(Replica, watches) X(ReplicaSettings, enforce_quota) \

@@ -1,10 +1,10 @@
-/* Turns requests into replies and proposals, as `requests.serve`, `Leading.propose_set`, `propose_create`,
- * `_take_forward` and `Learning._forward` do. Each function checks first and modifies afterwards. If it returns
+/* Turns requests into replies and proposals, as `requests.serve`, `LeaderRole.propose_set`, `propose_create`,
+ * `_take_forward` and `LearnerRole._forward` do. Each function checks first and modifies afterwards. If it returns
  * false or NULL, it has changed nothing, and Python handles the request. */
 #include "objects.h"
 
 typedef struct {
-    PyObject *asker, *session_id; /* the requester is a ClientConnection or a Remote */
+    PyObject *asker, *session_id; /* the requester is a ClientConnection or a RemoteRequester */
     int32_t xid, opcode;
     Span body;
 } Request;
@@ -121,13 +121,13 @@ static PyObject *propose(PyObject *replica, PyObject *leading, const Request *re
         return NULL;
     Span rest = request->body, name = take_buffer(&rest), value = take_buffer(&rest);
     if (!name.size || !value.at || GET(replica, Replica, refuses_growth) != Py_False) return NULL;
-    OWNED PyObject *zxid = integer(NUMBER(leading, Leading, proposed_zxid) + 1);
+    OWNED PyObject *zxid = integer(NUMBER(leading, LeaderRole, proposed_zxid) + 1);
     Write write = {name, value, rest};
     PyObject *txn = is_set ? prepare_set(replica, request, write) : prepare_create(replica, request, write, zxid);
     if (!txn) return NULL;
     PyObject *proposal = new_proposal(replica, request, txn);
-    SET(leading, Leading, proposed_zxid, ref(zxid));
-    append(GET(leading, Leading, _open), proposal);
+    SET(leading, LeaderRole, proposed_zxid, ref(zxid));
+    append(GET(leading, LeaderRole, _open), proposal);
     return proposal;
 }
 
@@ -146,21 +146,21 @@ static bool equal(PyObject *a, PyObject *b) { return a && b && PyObject_RichComp
 static bool take_forward(PyObject *replica, PyObject *leading, PyObject *link, PyObject *server_id, PyObject *forward) {
     enum { KIND, TICKET, SESSION_ID, XID, OPCODE, BODY, IDENTITIES, PORT }; /* fields of a `messages.Forward` */
     PyObject *session_id = field(forward, SESSION_ID);
-    PyObject *origin = find(GET(GET(leading, Leading, origins), Origins, noted), session_id);
+    PyObject *origin = find(GET(GET(leading, LeaderRole, origins), Origins, noted), session_id);
     int64_t xid = number(field(forward, XID)), opcode = number(field(forward, OPCODE));
     if (PyErr_Occurred() && PyErr_ExceptionMatches(PyExc_OverflowError)) return PyErr_Clear(), false;
     if (!origin || !is_write(opcode) || xid != (int32_t)xid || !equal(field(forward, KIND), py.FORWARD)) return false;
     if (!equal(field(origin, 0), field(forward, IDENTITIES))) return false;
     if (!equal(field(origin, 1), field(forward, PORT))) return false;
-    if (!equal(find(GET(leading, Leading, owners), session_id), server_id) || !touch(replica, session_id)) return false;
-    OWNED PyObject *remote = instance(py.Remote);
-    SET(remote, Remote, link, ref(link));
-    SET(remote, Remote, server_id, ref(server_id));
-    SET(remote, Remote, ticket, ref(field(forward, TICKET)));
-    SET(remote, Remote, session_id, ref(session_id));
-    SET(remote, Remote, identities, ref(field(origin, 0)));
-    SET(remote, Remote, is_local, ref(Py_False));
-    SET(leading, Leading, _has_remote, ref(Py_True));
+    if (!equal(find(GET(leading, LeaderRole, owners), session_id), server_id) || !touch(replica, session_id)) return false;
+    OWNED PyObject *remote = instance(py.RemoteRequester);
+    SET(remote, RemoteRequester, link, ref(link));
+    SET(remote, RemoteRequester, server_id, ref(server_id));
+    SET(remote, RemoteRequester, ticket, ref(field(forward, TICKET)));
+    SET(remote, RemoteRequester, session_id, ref(session_id));
+    SET(remote, RemoteRequester, identities, ref(field(origin, 0)));
+    SET(remote, RemoteRequester, is_local, ref(Py_False));
+    SET(leading, LeaderRole, _has_remote, ref(Py_True));
     Request request = {remote, session_id, (int32_t)xid, (int32_t)opcode, span(field(forward, BODY))};
     OWNED PyObject *proposal = propose(replica, leading, &request);
     return proposal;
@@ -182,17 +182,17 @@ PASS(take_forwards) {
 
 static PyObject *forward(PyObject *replica, PyObject *learning, const Request *request) {
     if (GET(replica, Replica, audit) != Py_None) return NULL;
-    OWNED PyObject *ticket = integer(NUMBER(learning, Learning, _ticket) + 1);
+    OWNED PyObject *ticket = integer(NUMBER(learning, LearnerRole, _ticket) + 1);
     OWNED PyObject *message = named(py.Forward, TUPLE(
         ref(py.FORWARD), ref(ticket), ref(request->session_id), integer(request->xid), integer(request->opcode),
         bytes_of(request->body.at, request->body.size), ref(GET(request->asker, ClientConnection, identities)),
         ref(field(GET(request->asker, ClientConnection, peer), 1))));
     PyObject *proposal = new_proposal(replica, request, ref(py.UNKNOWN_TXN));
-    SET(learning, Learning, _ticket, ref(ticket));
-    store(GET(learning, Learning, _forwarded), ticket, proposal);
-    append(GET(learning, Learning, _unsent), message);
-    ADD(learning, Learning, _unsent_bytes, request->body.size);
-    if (NUMBER(learning, Learning, _unsent_bytes) > number(py.FORWARD_BATCH_BYTES)) CALL_METHOD(send, learning);
+    SET(learning, LearnerRole, _ticket, ref(ticket));
+    store(GET(learning, LearnerRole, _forwarded), ticket, proposal);
+    append(GET(learning, LearnerRole, _unsent), message);
+    ADD(learning, LearnerRole, _unsent_bytes, request->body.size);
+    if (NUMBER(learning, LearnerRole, _unsent_bytes) > number(py.FORWARD_BATCH_BYTES)) CALL_METHOD(send, learning);
     return proposal;
 }
 
@@ -219,7 +219,7 @@ static bool serve_get(PyObject *replica, const Request *request, PyObject *waiti
 }
 
 static bool serve_write(PyObject *replica, PyObject *role, const Request *request, PyObject *waiting) {
-    OWNED PyObject *proposal = (IS(role, Leading) ? propose : forward)(replica, role, request);
+    OWNED PyObject *proposal = (IS(role, LeaderRole) ? propose : forward)(replica, role, request);
     if (!proposal) return false;
     PyObject *operations = GET(GET(replica, Replica, figures), Stats, operations);
     OWNED PyObject *opcode = integer(request->opcode), *times = integer(number(find(operations, opcode)) + 1);
@@ -258,8 +258,8 @@ static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
     OWNED PyObject *session_id = ref(GET(conversation, ClientConnection, session_id));
     PyObject *last = end_of(waiting, -1);
     if (!is_candidate(replica, *rest) || (last && !IS(last, Proposal) && !IS(last, Deferred))) return true;
-    if (IS(role, Learning)) store(GET(role, Learning, _touched), session_id, Py_None);
-    else if (!IS(role, Leading) || !touch(replica, session_id)) return true;
+    if (IS(role, LearnerRole)) store(GET(role, LearnerRole, _touched), session_id, Py_None);
+    else if (!IS(role, LeaderRole) || !touch(replica, session_id)) return true;
 
     Request latest = {0};
     int64_t served = 0;

@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 from zkstore.errors import SessionMovedError
 from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.apply import Siblings
+from zkstore.model.apply import CreateBatch
 from zkstore.model.integers import pack_int32
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.record import image_end, stat_bytes_of, ttl_ms_of
@@ -32,9 +32,9 @@ from zkstore.model.txns import (
     SetDataTxn,
 )
 from zkstore.model.watches import EventType, Notification
-from zkstore.replica.clients.answers import answer_deferred, answer_proposal
+from zkstore.replica.clients.answers import reply_to_write, serve_deferred
 from zkstore.replica.clients.connecting import admit
-from zkstore.replica.clients.events import hears, withhold
+from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.outstanding import NEW_ZNODE
 from zkstore.replica.proposal import Proposal, Requester
@@ -49,7 +49,7 @@ _CREATE: Final = int(Opcode.CREATE)
 _ENDED: Final = ConnectionState.ENDED
 
 
-class Commits:
+class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
 
     __slots__ = ("_outstanding", "_replica", "_tree", "_watches")
@@ -75,7 +75,7 @@ class Commits:
         watches, set_data, pack = self._watches, apply.set_data, REPLY.pack
         watched, children_watched, watched_below = watches.watched, watches.children_watched, watches.watched_below
         now_ms = replica.now_ms
-        siblings: Siblings | None = None  # The latest creates, which their parent's Stat does not include yet.
+        siblings: CreateBatch | None = None  # The latest creates, which their parent's Stat does not include yet.
         count = latency_ms = 0  # A run of replies with equal latency, not yet added to the stats.
         started_ms = now_ms
         last: ClientConnection | None = None  # The connection that got the latest reply of the run.
@@ -99,7 +99,7 @@ class Commits:
                 parent = path.rpartition(b"/")[0] or ROOT
                 if siblings is None or parent != siblings.parent:
                     self._finish_siblings(siblings)
-                    siblings = apply.siblings_under(tree, parent)
+                    siblings = apply.create_batch_under(tree, parent)
                     if siblings is None:
                         self.commit(proposal, zxid)
                         continue
@@ -147,12 +147,12 @@ class Commits:
             requester.sent += 1
             if waiting and type(waiting[0]) is not Proposal:
                 siblings = self._finish_siblings(siblings)
-                answer_deferred(replica, requester)
+                serve_deferred(replica, requester)
         self._finish_siblings(siblings)
         if count:
             replica.figures.note_updates(count, latency_ms)
 
-    def _finish_siblings(self, siblings: Siblings | None) -> Siblings | None:
+    def _finish_siblings(self, siblings: CreateBatch | None) -> CreateBatch | None:
         """Update the siblings' parent, and retire its change record unless a later txn needs it. Return None."""
         if siblings is None:
             return None
@@ -193,7 +193,7 @@ class Commits:
     def _reply(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
         """Reply if the client is connected to this server. A learner replies to its own clients."""
         if isinstance(proposal.conversation, ClientConnection):
-            answer_proposal(self._replica, proposal.conversation, proposal, zxid, code, body)
+            reply_to_write(self._replica, proposal.conversation, proposal, zxid, code, body)
 
     def _reply_with_error(self, proposal: Proposal, conversation: Requester, zxid: int) -> None:
         assert proposal.failure is not None, "an error txn has no failure to reply with"
@@ -285,7 +285,7 @@ class Commits:
             event = event_frame(event_type, where, zxid)
             self._replica.figures.note_event(event_type, len(watchers), len(event))
             for watcher in watchers:
-                if acl is OPEN_ACL or hears(self._replica, watcher, acl):
+                if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
                     watcher.send_event(event)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:

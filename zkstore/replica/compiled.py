@@ -16,7 +16,7 @@ from zkstore.replica.figures import Stats
 from zkstore.replica.leading import leader
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.outstanding import NEW_ZNODE, Outstanding
-from zkstore.replica.proposal import Proposal, Remote
+from zkstore.replica.proposal import Proposal, RemoteRequester
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
@@ -34,11 +34,11 @@ def bind(replica_class: type[ReplicaState]) -> None:
         Origins,
         Outstanding,
         Proposal,
-        Remote,
+        RemoteRequester,
         ReplicaSettings,
         Tree,
     )
-    more = Watches, late_counts.LateCounts, leader.Leading, learning.Learning, sessions.SessionTracker
+    more = Watches, late_counts.DeferredCounts, leader.LeaderRole, learning.LearnerRole, sessions.SessionTracker
     quick.bind(
         **{each.__name__: each for each in (*classes, *more)},
         Replica=replica_class,
@@ -61,7 +61,7 @@ def bind(replica_class: type[ReplicaState]) -> None:
         HEAVY_WRITES_BYTES=requests.HEAVY_WRITES_BYTES,
         DEFERRED_BYTES_MAX=limits.DEFERRED_BYTES_MAX,
         FORWARD_BATCH_BYTES=learning.FORWARD_BATCH_BYTES,
-        answer_deferred=answers.answer_deferred,
+        serve_deferred=answers.serve_deferred,
         is_blocked=requests.is_blocked,
         crc32=crc32,
     )

@@ -31,7 +31,7 @@ _FEW_FRAMES: Final = 64  # Only output queues up to this length are inspected fr
 _MEASUREMENTS_PER_MS: Final = 20
 
 
-class Weighed(Protocol):
+class MemoryHost(Protocol):
     """The part of `ReplicaState` that this module needs."""
 
     now_ms: int
@@ -57,7 +57,7 @@ class ConnectionMemory:
         "_recount_due_ms", "_replica", "bytes_max", "counted_bytes", "lent_bytes",
     )  # fmt: skip
 
-    def __init__(self, replica: Weighed) -> None:
+    def __init__(self, replica: MemoryHost) -> None:
         self.bytes_max: int | None = None
         self.counted_bytes = self.lent_bytes = self._fixed_bytes = 0
         self._replica = replica
@@ -67,7 +67,7 @@ class ConnectionMemory:
 
     def set_limit(self, server_bytes_max: int, room_bytes: int) -> None:
         """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
-        least = least_bytes(server_bytes_max)
+        least = guaranteed_bytes(server_bytes_max)
         most = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
         room_bytes -= self.lent_bytes
         is_first = self.bytes_max is None
@@ -220,7 +220,7 @@ class ConnectionMemory:
             )
 
 
-def least_bytes(server_bytes_max: int) -> int:
+def guaranteed_bytes(server_bytes_max: int) -> int:
     """Return the memory guaranteed to connections however large the tree is: at most two full output queues."""
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 

@@ -12,7 +12,7 @@ from typing import Final
 
 
 @dataclass(frozen=True, slots=True)
-class Blue:
+class BlueSettings:
     """Parameters of BLUE, an active queue management algorithm that drops connections at random before tokens run out.
 
     Attributes:
@@ -45,7 +45,7 @@ class TokenBucket:
         new_weight: int = 1,
         renewed_weight: int = 1,
         local_weight: int = 1,
-        blue: Blue | None = None,
+        blue: BlueSettings | None = None,
     ) -> None:
         self._tokens = tokens * new_weight
         self._fill_ms = fill_ms
@@ -89,7 +89,7 @@ class TokenBucket:
         self._left -= weight
         return True
 
-    def _should_drop(self, blue: Blue, now_ms: int) -> bool:
+    def _should_drop(self, blue: BlueSettings, now_ms: int) -> bool:
         if now_ms > self._frozen_until_ms:
             self._frozen_until_ms = now_ms + blue.freeze_ms
             if self._left == 0:

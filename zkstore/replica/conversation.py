@@ -25,8 +25,8 @@ from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.sasl import SaslLogIn
-from zkstore.replica.waiting import ConnectionState, Deferred, Lookup, PendingSync
+from zkstore.replica.sasl import SaslLogin
+from zkstore.replica.waiting import ConnectionState, Deferred, HistoryRead, PendingSync
 
 REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
@@ -143,7 +143,7 @@ class ClientConnection:
         # count.
         self._was_refused = False
         self.fixed_bytes = fixed_bytes
-        self.sasl: SaslLogIn | None = None
+        self.sasl: SaslLogin | None = None
         self.inbox = b""
         self.long_request: LongRequest | None = None
         self.wants_read_only_byte = True
@@ -154,7 +154,7 @@ class ClientConnection:
         self.out_bytes = 0
         self.unsent_bytes_max = 0
         self.paused = False
-        self.waiting: deque[Proposal | Deferred | PendingSync | Lookup] = deque()
+        self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
         self.deferred_bytes = 0
         self.throttled: list[bytes] = []
         self.throttled_bytes = 0
@@ -295,5 +295,5 @@ class ClientConnection:
         self.latency_total_ms = self.latency_max_ms = 0
 
 
-Word = Callable[[ClientConnection, bytes], bytes | None]
+FourLetterWordHandler = Callable[[ClientConnection, bytes], bytes | None]
 """The handler of a four-letter word. It takes the bytes after the word, and returns None if it needs more."""

@@ -25,7 +25,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.txns import Txn
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
-from zkstore.replica.clients.answers import answer_sync
+from zkstore.replica.clients.answers import reply_to_sync
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
@@ -62,7 +62,7 @@ _SHORT_IDENTITIES_BYTES: Final = 512
 _make_forward: Final = partial(tuple.__new__, Forward)
 
 
-class Learning:
+class LearnerRole:
     """The role of a follower or observer that is in sync with the leader at the other end of `link`."""
 
     __slots__ = (
@@ -226,14 +226,14 @@ class Learning:
         and the next leader decides whether it exists.
         """
         replica = self._replica
-        if replica.settings.local_sessions_upgrading and local_sessions.needs_owner(opcode, body):
-            creation = connecting.pack_creation(*replica.local_sessions.remove_for_upgrade(conversation))
+        if replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body):
+            creation = connecting.pack_create_session(*replica.local_sessions.remove_for_upgrade(conversation))
             self._forward(conversation, conversation.session_id, 0, Opcode.CREATE_SESSION, creation)
 
     def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
         self._ticket += 1
-        sync = PendingSync(UNKNOWN_ZXID, False, partial(answer_sync, self._replica, conversation), xid, body)
+        sync = PendingSync(UNKNOWN_ZXID, False, partial(reply_to_sync, self._replica, conversation), xid, body)
         self._syncs[self._ticket] = sync
         self._replica.syncs.waiting.append(sync)
         self._send_request(SyncRequest(SYNC_REQUEST, self._ticket))
@@ -260,8 +260,8 @@ class Learning:
     def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
         conversation.state = ConnectionState.CONNECTING
-        body = connecting.pack_creation(timeout_ms, self._replica.make_password())
-        self._forward(conversation, connecting.new_id(self._replica), 0, Opcode.CREATE_SESSION, body)
+        body = connecting.pack_create_session(timeout_ms, self._replica.make_password())
+        self._forward(conversation, connecting.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
     def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""

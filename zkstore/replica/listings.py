@@ -23,14 +23,14 @@ _CHILDREN_FIELDS: Final = Struct(">i20xq")  # Reads cversion and pzxid from a St
 _CACHED_CHILDREN_MIN: Final = 50  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
 
-Demand = Callable[[int], None]
+SizeCheck = Callable[[int], None]
 """A callback that gets the size of a long vector before it is built, and may raise an error to prevent that."""
 
 ListingKey = tuple[int, int]
 """A parent's cversion and pzxid."""
 
 
-class Listings:
+class ChildrenCache:
     """The encoded child lists of one tree. The oldest entries are evicted when the total exceeds `bytes_max`.
 
     Attributes:
@@ -46,7 +46,7 @@ class Listings:
         self._entries: dict[bytes, tuple[ListingKey, bytes]] = {}
         self.kept_bytes = 0
 
-    def get(self, parent: bytes, demand: Demand = lambda size: None) -> bytes:
+    def get(self, parent: bytes, demand: SizeCheck = lambda size: None) -> bytes:
         """Return the encoded names of a znode's children, in order of creation. The znode must exist."""
         children = self._tree.children.get(parent, {})
         name_at = len(parent) + 1 if parent != paths.ROOT else 1
@@ -73,7 +73,7 @@ class Listings:
         self.kept_bytes -= len(listing)
 
 
-def encode(names: Collection[bytes], name_at: int, demand: Demand) -> bytes:
+def encode(names: Collection[bytes], name_at: int, demand: SizeCheck) -> bytes:
     """Encode these paths as a vector, each without its first `name_at` bytes.
 
     This writes into a single buffer, because joining a list of parts would take many times the memory.

@@ -77,7 +77,7 @@ class LocalSessions:
         return {session_id: self.tracker.timeout_ms(session_id) or 0 for session_id in self._passwords}
 
 
-def needs_owner(opcode: int, body: bytes) -> bool:
+def creates_ephemeral(opcode: int, body: bytes) -> bool:
     """Return whether the request would create an ephemeral znode. A malformed one is left to the leader to reject.
 
     The request may still fail. As in ZooKeeper, the session is upgraded before anything else is checked.

@@ -16,7 +16,7 @@ COPIES: Final = 6
 """The most copies of a request that can be in memory: its pieces, frame, data, segment, LMDB page and record."""
 
 
-class Arrivals:
+class LongRequests:
     """Accounts for all incomplete large requests of one server.
 
     Attributes:
@@ -49,7 +49,7 @@ class LongRequest:
 
     __slots__ = ("_arrivals", "_length", "_missing", "_pieces")
 
-    def __init__(self, arrivals: Arrivals, length: int, lacking: int) -> None:
+    def __init__(self, arrivals: LongRequests, length: int, lacking: int) -> None:
         self._arrivals = arrivals
         self._length = length
         self._missing = lacking

@@ -23,41 +23,41 @@ from zkstore.model.sessions import first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import ReconfigTxn
 from zkstore.replica import server_writes
-from zkstore.replica.leading.downgrade import ENDING
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.replica.learning import Learning
-from zkstore.replica.read_only import ReadOnly
+from zkstore.replica.learning import LearnerRole
+from zkstore.replica.read_only import ReadOnlyRole
 from zkstore.replica.replica import Replica
 from zkstore.wire import versions
 from zkstore.wire.messages import FOLLOWING, LEADING, LinkMessage, Pong, Vote
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.segment import Segment
-from zkstore.wire.versions import attainable
+from zkstore.wire.versions import target_version
 from zkstore.zab import membership
 from zkstore.zab.effects import (
+    CloseLink,
     Committed,
     Confirmed,
     DiskEffect,
     Dropped,
     Effect,
-    Fill,
     Follow,
-    GoOver,
-    HangUp,
     Install,
     Lead,
     Learned,
     Look,
+    ProposeNoop,
     Relay,
     Replaced,
     RowSlices,
     Send,
+    SetEnsembleVersion,
     Stop,
 )
 from zkstore.zab.log_reader import SegmentChain
 from zkstore.zab.membership import Membership
-from zkstore.zab.own_lines import is_elsewhere
+from zkstore.zab.own_lines import all_addresses_differ
 from zkstore.zab.peer import Peer
 from zkstore.zab.settings import DurableState, PeerSettings
 
@@ -105,12 +105,12 @@ class StateMachine:
         self.effects: list[Effect] = []
         self.is_stopped = False
         self._names_members = names_members
-        self._leading: Leading | None = None
+        self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
         self._changes: deque[tuple[int, Membership]] = deque()
         self._last_tick_ms = replica.now_ms
         self._end_downgrade_ms = 0
-        self._recorded_version = GoOver(self.members.ensemble_version, replica.tree.overflowed_zxid)
+        self._recorded_version = SetEnsembleVersion(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
             Learned: self._learned,
             Committed: self._committed,
@@ -120,7 +120,7 @@ class StateMachine:
             Follow: self._follow,
             Look: self._look,
             Relay: self._relay,
-            Fill: self._fill,
+            ProposeNoop: self._fill,
             Confirmed: self._confirmed,
             Send: self._send,
             Stop: self._stop,
@@ -180,10 +180,10 @@ class StateMachine:
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
         others = self.members.by_id.keys() - {replica.settings.server_id}
-        before, abilities = versions.SPOKEN_BEFORE.most, self.peer.abilities
+        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.abilities
         if others and all(each in abilities and abilities[each].versions.most <= before for each in others):
             self._end_downgrade_ms = replica.now_ms + _TRY_AGAIN_MS
-            server_writes.write(replica, Opcode.MULTI, ENDING)
+            server_writes.write(replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
     def on_vote(self, vote: Vote) -> None:
         """Handle a vote from another server."""
@@ -235,7 +235,7 @@ class StateMachine:
     def on_memory_changed(self) -> None:
         """React to a change of `Replica.is_memory_tight`."""
         role = self.replica.role
-        if isinstance(role, Leading) or (isinstance(role, Learning) and self.peer.role == FOLLOWING):
+        if isinstance(role, LeaderRole) or (isinstance(role, LearnerRole) and self.peer.role == FOLLOWING):
             role.on_memory_changed()
             self._run_effects()
 
@@ -259,7 +259,7 @@ class StateMachine:
     def dispatch(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
         self._run_effects()
-        if type(self.replica.role) is ReadOnly:
+        if type(self.replica.role) is ReadOnlyRole:
             self.replica.role.send_refusals()
 
     def flush(self) -> None:
@@ -314,14 +314,14 @@ class StateMachine:
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
         """Return the version that the ensemble could switch to now, or else its current version."""
-        own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SPOKEN_BEFORE.most
+        own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SUPPORTED_BY_0_1.most
         own = own._replace(holds=own.holds or goes_back)
         if now <= before if own.holds else now >= own.versions.most:
             return now
         if self.absent_members():
             return now
         others = [self.peer.abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
-        return attainable(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
+        return target_version(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
 
     def set_standalone_version(self, version: int) -> bool:
         """Switch a standalone server to a format version. The data directory records it before it is used."""
@@ -345,7 +345,7 @@ class StateMachine:
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
         wanted = self.peer.local_members
-        return wanted is not None and self.members.version > 0 and is_elsewhere(wanted, self.members)
+        return wanted is not None and self.members.version > 0 and all_addresses_differ(wanted, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -354,7 +354,7 @@ class StateMachine:
         peer, handlers = self.peer, self._handlers
         while True:
             role = self.replica.role
-            if type(role) is Learning:
+            if type(role) is LearnerRole:
                 role.send()
             effects = peer.take_effects()
             if not effects or self.is_stopped:
@@ -399,7 +399,7 @@ class StateMachine:
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
-        noted = GoOver(version, self.replica.tree.overflowed_zxid)
+        noted = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
         if noted != self._recorded_version:
             self._recorded_version = noted
             self.effects.append(noted)
@@ -410,7 +410,7 @@ class StateMachine:
             ability = self.peer.abilities.get(learner.server_id)
             if ability is not None and ability.versions.most < version:
                 why = f"it speaks {ability.versions}, and the ensemble goes over to version {version}"
-                self.effects.append(HangUp(learner.link, f"server {learner.server_id}: {why}"))
+                self.effects.append(CloseLink(learner.link, f"server {learner.server_id}: {why}"))
                 self.peer.on_link_broken(learner.link)
 
     def _committed(self, effect: Committed) -> None:
@@ -471,23 +471,23 @@ class StateMachine:
         try:
             if self._leading is not None:
                 self._leading.on_message(effect.link, effect.server_id, effect.message)
-            elif isinstance(role, Learning):
+            elif isinstance(role, LearnerRole):
                 role.on_message(effect.message)
         except PeerMessageError as error:
-            self.effects.append(HangUp(effect.link, f"server {effect.server_id}: {error}"))
+            self.effects.append(CloseLink(effect.link, f"server {effect.server_id}: {error}"))
             self.peer.on_link_broken(effect.link)
 
     def _send(self, effect: Send) -> None:
         """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state."""
         message, role = effect.message, self.replica.role
-        if type(message) is Pong and isinstance(role, Learning):
+        if type(message) is Pong and isinstance(role, LearnerRole):
             effect = Send(
                 effect.link,
                 message._replace(touched=role.take_touched(), is_at_memory_limit=self.replica.is_memory_tight),
             )
         self.effects.append(effect)
 
-    def _fill(self, effect: Fill) -> None:
+    def _fill(self, effect: ProposeNoop) -> None:
         if self._leading is not None:
             self._leading.propose_noop()
 

@@ -49,7 +49,7 @@ def ticket(viewpoint: bytes, zxid: int, crc: int) -> bytes:
     return blake2b(b"%b%d %d" % (viewpoint, zxid, crc), digest_size=HALF_BYTES).digest()
 
 
-def sealed(key: bytes, viewpoint: bytes, zxid: int, half: bytes) -> bytes:
+def signed_ticket(key: bytes, viewpoint: bytes, zxid: int, half: bytes) -> bytes:
     """Return the complete mirror ticket: the first half, followed by a keyed hash of it."""
     return half + blake2b(b"%b%b%b%d" % (key, viewpoint, half, zxid), digest_size=HALF_BYTES).digest()
 
@@ -101,7 +101,7 @@ def _acl_of(entries: kinds.AclEntries) -> tuple[Acl, ...]:
 _shared_acl: Final = lru_cache(64)(_acl_of)
 
 
-class Telling:
+class EntryBuilder:
     """Turns steps into entries for one client. `acl_before` returns a znode's ACL before the first step.
 
     Attributes:
@@ -166,7 +166,7 @@ class Telling:
         return [(mirror.REPLACED, zxid, path, False)]
 
 
-class Rows:
+class SubtreeSnapshot:
     """A snapshot of a subtree at the current zxid, which is read in batches while the tree keeps changing.
 
     It uses copy-on-write, like `model.capture`, so a large subtree never blocks other clients.

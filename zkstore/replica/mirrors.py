@@ -26,7 +26,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import SET_ACL
 from zkstore.replica import mirror_entries
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
-from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, Rows, Step, Telling
+from zkstore.replica.mirror_entries import HALF_BYTES, POINTER_BYTES, EntryBuilder, Step, SubtreeSnapshot
 from zkstore.replica.proposal import Proposal
 from zkstore.wire import mirror
 from zkstore.wire.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
@@ -34,7 +34,7 @@ from zkstore.wire.segment import Segment
 
 QUEUED_BYTES_MAX = 4 << 20
 """The limit on queued data for all mirrors of one connection together."""
-SAVED_SPARE = 10_000  # Snapshots may save this many records on top of the limit that depends on tree size.
+SAVED_RECORDS_SLACK = 10_000  # Snapshots may save this many records on top of the limit that depends on tree size.
 
 _PIECE_BYTES: Final = 150  # The memory of a queued piece, excluding its body.
 _STREAM_BYTES: Final = 3 << 10  # The memory of an idle stream.
@@ -45,7 +45,7 @@ _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream cach
 _NOTHING: Final[bytes] = msgpack.packb(())
 
 
-class Mirrored(Protocol):
+class MirrorHost(Protocol):
     """The part of `ReplicaState` that mirrors need."""
 
     tree: Tree
@@ -80,7 +80,7 @@ class Gap(NamedTuple):
     is_trusted: bool
 
 
-class Feed:
+class MirrorStream:
     """One mirror's stream and its send queue.
 
     Attributes:
@@ -89,12 +89,12 @@ class Feed:
         is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once it is sent.
     """
 
-    def __init__(self, replica: Mirrored, conversation: ClientConnection, number: int, top: bytes) -> None:
+    def __init__(self, replica: MirrorHost, conversation: ClientConnection, number: int, top: bytes) -> None:
         self.conversation = conversation
         self.number = number
         self.top = top
-        self.queue: deque[Piece | Rows] = deque()
-        self.rows: list[Rows] = []
+        self.queue: deque[Piece | SubtreeSnapshot] = deque()
+        self.rows: list[SubtreeSnapshot] = []
         self.gap: Gap | None = None
         self.zxid = -1
         self.queued_bytes = self.unacked_bytes = 0
@@ -102,7 +102,7 @@ class Feed:
         self.is_open = True
         self.update_identities(replica)
 
-    def update_identities(self, replica: Mirrored) -> None:
+    def update_identities(self, replica: MirrorHost) -> None:
         """Adopt the connection's current identities."""
         self.identities = self.conversation.identities
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
@@ -119,7 +119,7 @@ class Feed:
         body, zxid, crc = piece
         ticket = b"" if crc is None else mirror_entries.ticket(self.viewpoint, zxid, crc)
         if key is not None:
-            ticket = mirror_entries.sealed(key, self.viewpoint, zxid, ticket)
+            ticket = mirror_entries.signed_ticket(key, self.viewpoint, zxid, ticket)
         size = REPLY_BYTES + HEAD.size + len(body)
         self.unacked_bytes += len(body) + HEAD.size
         self.conversation.send_event(
@@ -145,12 +145,12 @@ class Mirrors:
         key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
     """
 
-    def __init__(self, replica: Mirrored) -> None:
-        self.streams: dict[bytes, dict[Feed, None]] = {}
-        self.read_gap: Callable[[Feed], None] | None = None
+    def __init__(self, replica: MirrorHost) -> None:
+        self.streams: dict[bytes, dict[MirrorStream, None]] = {}
+        self.read_gap: Callable[[MirrorStream], None] | None = None
         self.key: bytes | None = None
         self._replica = replica
-        self._by_connection: dict[ClientConnection, dict[int, Feed]] = {}
+        self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
         self._mark_due_ms = 0
 
     # --- requests ---------------------------------------------------------------------------------
@@ -178,7 +178,7 @@ class Mirrors:
 
     def _open(self, conversation: ClientConnection, request: MirrorRequest) -> None:
         replica, tree = self._replica, self._replica.tree
-        stream = Feed(replica, conversation, request.number, request.path or ROOT)
+        stream = MirrorStream(replica, conversation, request.number, request.path or ROOT)
         is_new, ticket = request.zxid < 0, request.ticket or b""
         half = ticket[:HALF_BYTES]
         if len(self._by_connection.get(conversation, ())) >= mirror.MIRRORS_MAX:
@@ -192,14 +192,14 @@ class Mirrors:
             self.streams.setdefault(stream.top, {})[stream] = None
             if ticket and request.zxid < tree.zxid and self.read_gap is not None:
                 is_trusted = self.key is None or compare_digest(
-                    ticket, mirror_entries.sealed(self.key, stream.viewpoint, request.zxid, half)
+                    ticket, mirror_entries.signed_ticket(self.key, stream.viewpoint, request.zxid, half)
                 )
                 stream.gap = Gap(stream.top, stream.identities, request.zxid, half, tree.zxid, is_trusted)
             elif not compare_digest(half, mirror_entries.ticket(stream.viewpoint, tree.zxid, replica.applied_crc)):
                 self._replace(stream, has_gap=not is_new)
             self._mark(stream)
 
-    def _close(self, stream: Feed) -> None:
+    def _close(self, stream: MirrorStream) -> None:
         if not stream.is_open:
             return
         stream.is_open = False
@@ -244,9 +244,9 @@ class Mirrors:
             for feeds in list(self._by_connection.values()):
                 self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
 
-    def _limit_saved_records(self, feeds: list[Feed]) -> None:
+    def _limit_saved_records(self, feeds: list[MirrorStream]) -> None:
         """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
-        room = 2 * len(self._replica.tree.records) + SAVED_SPARE
+        room = 2 * len(self._replica.tree.records) + SAVED_RECORDS_SLACK
         for stream in feeds:
             room -= (count := sum(rows.saved_count for rows in stream.rows))
             if room < 0:
@@ -254,7 +254,7 @@ class Mirrors:
                 stream.send(Status.OVERRUN, Piece(_NOTHING))
                 self._close(stream)
 
-    def on_gap_read(self, stream: Feed, piece: Piece | None) -> None:
+    def on_gap_read(self, stream: MirrorStream, piece: Piece | None) -> None:
         """Send the next piece of a stream's gap. If the log could not supply one (None), resend the subtree."""
         stream.is_reading_gap = False
         gap = stream.gap
@@ -292,15 +292,15 @@ class Mirrors:
             self._publish_steps(top, steps, segment.last_zxid, segment.crc)
         return False
 
-    def before_txn(self, zxid: int, txn: Sequence[Any]) -> list[tuple[Feed, bytes]]:
+    def before_txn(self, zxid: int, txn: Sequence[Any]) -> list[tuple[MirrorStream, bytes]]:
         """Publish one txn that is about to be applied. Pass the result to `after_txn`."""
         found = mirror_entries.steps_by_top(zxid, (txn,), self.streams)
         return [each for top, steps in found.items() for each in self._publish_steps(top, steps, 0, None)]
 
-    def after_txn(self, opened: Iterable[tuple[Feed, bytes]]) -> None:
+    def after_txn(self, opened: Iterable[tuple[MirrorStream, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""
         for stream, path in opened:
-            self._queue(stream, Rows(self._replica.tree, path, stream.may_read))
+            self._queue(stream, SubtreeSnapshot(self._replica.tree, path, stream.may_read))
 
     def finish_segment(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
@@ -308,7 +308,9 @@ class Mirrors:
             if stream.zxid < 0:
                 self._mark(stream)
 
-    def _publish_steps(self, top: bytes, steps: list[Step], zxid: int, crc: int | None) -> list[tuple[Feed, bytes]]:
+    def _publish_steps(
+        self, top: bytes, steps: list[Step], zxid: int, crc: int | None
+    ) -> list[tuple[MirrorStream, bytes]]:
         variants: list[_EncodedEntries] = []
         opened = []
         for stream in list(self.streams.get(top, ())):
@@ -331,27 +333,27 @@ class Mirrors:
                 opened += [(stream, path) for path in encoded.opened]
         return opened
 
-    def _encode(self, stream: Feed, steps: list[Step]) -> _EncodedEntries:
+    def _encode(self, stream: MirrorStream, steps: list[Step]) -> _EncodedEntries:
         verdicts: dict[tuple[Acl, ...], bool] = {}
 
         def may_read(acl: tuple[Acl, ...]) -> bool:
             return acl is OPEN_ACL or verdicts.setdefault(acl, stream.may_read(acl))
 
-        builder = Telling(stream.top, self._replica.tree.acl, may_read)
+        builder = EntryBuilder(stream.top, self._replica.tree.acl, may_read)
         return _EncodedEntries(verdicts, msgpack.packb(builder.entries(steps)), builder.opened)
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def _replace(self, stream: Feed, *, has_gap: bool) -> None:
+    def _replace(self, stream: MirrorStream, *, has_gap: bool) -> None:
         tree = self._replica.tree
         self._queue(stream, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, stream.top, has_gap)])))
-        self._queue(stream, Rows(tree, stream.top, stream.may_read))
+        self._queue(stream, SubtreeSnapshot(tree, stream.top, stream.may_read))
 
-    def _mark(self, stream: Feed) -> None:
+    def _mark(self, stream: MirrorStream) -> None:
         self._queue(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
         self._pump(stream)
 
-    def _queue(self, stream: Feed, item: Piece | Rows) -> None:
+    def _queue(self, stream: MirrorStream, item: Piece | SubtreeSnapshot) -> None:
         if not stream.is_open or stream.is_overrun:
             return
         # Always queue a change whole, however large it is. Otherwise a stream might never make progress.
@@ -360,16 +362,18 @@ class Mirrors:
             return
         stream.queue.append(item)
         stream.queued_bytes += _queued_size(item)
-        if isinstance(item, Rows):
+        if isinstance(item, SubtreeSnapshot):
             stream.rows.append(item)
-        stream.zxid = -1 if isinstance(item, Rows) or item.crc is None else item.zxid
-        stream.conversation.account_memory(item.weight_bytes if isinstance(item, Rows) else _queued_size(item))
+        stream.zxid = -1 if isinstance(item, SubtreeSnapshot) or item.crc is None else item.zxid
+        stream.conversation.account_memory(
+            item.weight_bytes if isinstance(item, SubtreeSnapshot) else _queued_size(item)
+        )
 
-    def _overrun(self, stream: Feed) -> None:
+    def _overrun(self, stream: MirrorStream) -> None:
         stream.is_overrun = True
         self._pump(stream)
 
-    def _pump(self, stream: Feed) -> None:
+    def _pump(self, stream: MirrorStream) -> None:
         """Send as much as the client's flow-control window allows."""
         queue = stream.queue
         while stream.is_open and stream.unacked_bytes < mirror.WINDOW_BYTES:
@@ -384,14 +388,14 @@ class Mirrors:
                     self._close(stream)
                 return
             item = queue[0]
-            if isinstance(item, Rows):
+            if isinstance(item, SubtreeSnapshot):
                 before = item.weight_bytes
                 if (entry := item.next_entry()) is not None:
                     stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
                     stream.conversation.account_memory(max(0, item.weight_bytes - before))
                     continue
             stream.queued_bytes -= _queued_size(queue.popleft())
-            if isinstance(item, Rows):
+            if isinstance(item, SubtreeSnapshot):
                 stream.rows.remove(item)
             elif item.crc is None:
                 stream.send(Status.PARTIAL, item)
@@ -400,7 +404,7 @@ class Mirrors:
 
 
 def _may_read(
-    replica: Mirrored, identities: tuple[Identity, ...], verdicts: dict[tuple[Acl, ...], bool], acl: tuple[Acl, ...]
+    replica: MirrorHost, identities: tuple[Identity, ...], verdicts: dict[tuple[Acl, ...], bool], acl: tuple[Acl, ...]
 ) -> bool:
     verdict = verdicts.get(acl)
     if verdict is None:
@@ -412,5 +416,5 @@ def _may_read(
     return verdict
 
 
-def _queued_size(item: Piece | Rows) -> int:
-    return _ROWS_BYTES if isinstance(item, Rows) else len(item.body) + _PIECE_BYTES
+def _queued_size(item: Piece | SubtreeSnapshot) -> int:
+    return _ROWS_BYTES if isinstance(item, SubtreeSnapshot) else len(item.body) + _PIECE_BYTES

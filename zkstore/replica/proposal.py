@@ -13,7 +13,7 @@ OPERATION_BYTES: Final = 400
 
 
 class Requester(Protocol):
-    """The source of a request: a `ClientConnection` of this server, or a `Remote`."""
+    """The source of a request: a `ClientConnection` of this server, or a `RemoteRequester`."""
 
     session_id: int
     identities: tuple[Identity, ...]
@@ -50,7 +50,7 @@ class Proposal:
 
 
 @dataclass(slots=True, eq=False)
-class Remote:
+class RemoteRequester:
     """The leader's stand-in for the client connection of a request that a learner forwarded.
 
     The learner replies to its client when it applies the txn. The leader only tells it, over `link`, which txn belongs

@@ -10,21 +10,21 @@ from __future__ import annotations
 from typing import Final
 
 from zkstore.errors import NotReadOnlyError
-from zkstore.replica.clients.answers import answer_proposal
+from zkstore.replica.clients.answers import reply_to_write
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.role import UNKNOWN_TXN, Idle
+from zkstore.replica.role import UNKNOWN_TXN, IdleRole
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import PendingSync
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ConnectRequest
 
-PATIENCE_MS: Final = 2_000
+READ_ONLY_DELAY_MS: Final = 2_000
 """A server enters read-only mode after this long without a leader, or after one tick if that is longer."""
 
 
-class ReadOnly(Idle):
+class ReadOnlyRole(IdleRole):
     """Serves reads while there is no leader.
 
     Refused writes are queued like other writes to keep replies in order, and `send_refusals` replies to them.
@@ -83,7 +83,7 @@ class ReadOnly(Idle):
             for proposal in batch:
                 conversation = proposal.conversation
                 assert isinstance(conversation, ClientConnection) and proposal.failure is not None
-                answer_proposal(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)
+                reply_to_write(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)
 
     def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Refuse to create a global session. Local sessions are created by `clients.sessions.connect`."""

@@ -28,13 +28,13 @@ from zkstore.model.txns import Txn
 from zkstore.replica import compiled
 from zkstore.replica.clients import answers, connecting, newcomers, requests
 from zkstore.replica.clients.request_throttle import RequestThrottle
-from zkstore.replica.commit import Commits
+from zkstore.replica.commit import Committer
 from zkstore.replica.conversation import ClientConnection
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.learning import Learning
-from zkstore.replica.read_only import PATIENCE_MS, ReadOnly
-from zkstore.replica.role import ALONE, Claim, Idle, OtherServers
+from zkstore.replica.learning import LearnerRole
+from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
+from zkstore.replica.role import NO_PEERS, Claim, IdleRole, OtherServers
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
@@ -84,11 +84,11 @@ class Replica(ReplicaState):
         super()._set_tree(tree, crc)
         self._has_tree = True
         self._recent: deque[tuple[int, int]] = deque([(tree.zxid, tree.digest)], maxlen=_DIGESTS_KEPT)
-        self._commits = Commits(self)
+        self._commits = Committer(self)
 
     # --- roles ------------------------------------------------------------------------------------
 
-    def lead(self, epoch: int = 0, ensemble: OtherServers = ALONE, members: Membership | None = None) -> Leading:
+    def lead(self, epoch: int = 0, ensemble: OtherServers = NO_PEERS, members: Membership | None = None) -> LeaderRole:
         """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
         assert not self._pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
@@ -97,18 +97,18 @@ class Replica(ReplicaState):
         self.epoch_zxid = epoch << 32
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
         self._replies_early = members is None
-        self.role = leading = Leading(self, epoch, ensemble, reconfiguration)
-        newcomers.go_on(self)
+        self.role = leading = LeaderRole(self, epoch, ensemble, reconfiguration)
+        newcomers.retry_all(self)
         return leading
 
-    def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> Learning:
+    def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> LearnerRole:
         """Become a learner that is in sync with the leader of `epoch` at the other end of `link`."""
         self._end_read_only()
         self.local_sessions.touch_all(self.now_ms)
         self.epoch_zxid = epoch << 32
         self._replies_early = True
-        self.role = learning = Learning(self, ensemble, link)
-        newcomers.go_on(self)
+        self.role = learning = LearnerRole(self, ensemble, link)
+        newcomers.retry_all(self)
         return learning
 
     def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
@@ -126,13 +126,13 @@ class Replica(ReplicaState):
         Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
         twice.
         """
-        newcomers.part(self, is_parting)
+        newcomers.set_switching(self, is_parting)
 
     def _become_idle(self, reason: str) -> None:
-        self.role = Idle(reason)
+        self.role = IdleRole(reason)
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
-        stay = self.pending_connections if newcomers.are_held(self) else {}
+        stay = self.pending_connections if newcomers.should_hold(self) else {}
         ended = [each for each in self.conversations if each.state != ConnectionState.HANDSHAKE and each not in stay]
         for conversation in ended:
             conversation.end(None)
@@ -161,16 +161,16 @@ class Replica(ReplicaState):
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
         self.role.tick()
-        newcomers.give_up(self)
+        newcomers.release_overdue(self)
         self.mirrors.tick()
         if self.local_sessions and self.role.is_serving:
             connecting.expire_local(self)
         self.resume_clients()
-        if self.settings.read_only_mode and type(self.role) is Idle and self._has_tree:
+        if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
-            if idle_ms >= max(PATIENCE_MS, self.settings.tick_ms):
+            if idle_ms >= max(READ_ONLY_DELAY_MS, self.settings.tick_ms):
                 self.local_sessions.touch_all(self.now_ms)
-                self.role = ReadOnly(self, self.role.reason)
+                self.role = ReadOnlyRole(self, self.role.reason)
                 self.notice(f"no leader for {idle_ms} ms: read-only mode begins")
 
     def extend_sessions(self, by_ms: int) -> None:
@@ -298,7 +298,7 @@ class Replica(ReplicaState):
                 for number, proposal in enumerate(proposals, segment.first_zxid):
                     syncs.complete_before(number)
                     if isinstance(proposal.conversation, ClientConnection):
-                        answers.answer_syncs(self, proposal.conversation)
+                        answers.reply_to_syncs(self, proposal.conversation)
                     opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
                     if witness is None:
                         commits.commit(proposal, number)
@@ -321,7 +321,7 @@ class Replica(ReplicaState):
                     len(proposals),
                     self.time_ms - proposals[0].txn[3],
                     self.time_ms - proposals[-1].txn[3],
-                    leads=type(self.role) is Leading,
+                    leads=type(self.role) is LeaderRole,
                 )
             tree.seal(sum_up if self.extension is None else self.extension.sum_up)
             recent.append((tree.zxid, tree.digest))

@@ -2,7 +2,7 @@
 
     leader      `leading.leader`   proposes writes and expires sessions
     learner     `learning`         forwards writes to the leader, and replies when their txns come back
-    idle        `Idle`             has no quorum or is not in sync yet, and serves nobody
+    idle        `IdleRole`             has no quorum or is not in sync yet, and serves nobody
     read-only   `read_only`        has been idle for a while, and serves only reads, if that is enabled
 
 The request path calls the role without knowing which one it is. A change of role closes all connections, because this
@@ -38,7 +38,7 @@ class OtherServers(Protocol):
         """Send a message on a link."""
 
     def confirm_leadership(self) -> int:
-        """Ask a quorum to confirm this leader, and return a ticket. `Leading.on_confirmed` receives tickets in order.
+        """Ask a quorum to confirm this leader, and return a ticket. `LeaderRole.on_confirmed` receives tickets in order.
 
         Return 0 if no other server could be the leader, so that no check is needed.
         """
@@ -68,7 +68,7 @@ class OtherServers(Protocol):
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
 
 
-class Alone:
+class NoPeers:
     """The `OtherServers` of a standalone server, which has no peers."""
 
     def relay(self, link: int, message: LinkMessage) -> None:
@@ -108,7 +108,7 @@ class Alone:
         return False
 
 
-ALONE: Final = Alone()
+NO_PEERS: Final = NoPeers()
 
 
 class Role(Protocol):
@@ -196,7 +196,7 @@ def unclaimed(txns: Iterable[Txn]) -> list[Proposal]:
     return [Proposal(txn, None, 0, 0, 0) for txn in txns]
 
 
-class Idle:
+class IdleRole:
     """The role of a server that is neither the leader nor in sync with one. It serves no sessions.
 
     `reason` is logged when a client's connection is closed.

@@ -28,7 +28,7 @@ _KERBEROS_TOKEN: Final = b"\x60"
 """The first byte of every initial GSSAPI token (RFC 2743). The initial token of DIGEST-MD5 is empty."""
 
 
-class SaslLogIn(Protocol):
+class SaslLogin(Protocol):
     """One login attempt, by any mechanism.
 
     Attributes:
@@ -55,13 +55,13 @@ class SaslSettings:
     passwords: Mapping[str, str] = field(repr=False)
     super_users: frozenset[str] = frozenset()
     admits_failed: bool = False
-    by_kerberos: Callable[[], SaslLogIn] | None = None
+    by_kerberos: Callable[[], SaslLogin] | None = None
 
-    def begin(self, token: bytes, nonce: str) -> SaslLogIn:
+    def begin(self, token: bytes, nonce: str) -> SaslLogin:
         """Start a login with the mechanism that the first token indicates. See `DigestMd5Login` for `nonce`."""
         if self.by_kerberos is not None and token.startswith(_KERBEROS_TOKEN):
             return self.by_kerberos()
-        return Exchange(self.passwords, nonce)
+        return DigestMd5Login(self.passwords, nonce)
 
     def identities_of(self, user: str, password: str) -> list[Identity]:
         """Check a plain password, as sent over HTTP, and return the user's identities. Raises AuthFailedError."""
@@ -71,7 +71,7 @@ class SaslSettings:
         return acls.sasl_identities(user, self.super_users)
 
 
-class Exchange:
+class DigestMd5Login:
     """A `SaslLogin` by DIGEST-MD5."""
 
     __slots__ = ("_challenge_sent", "_nonce", "_passwords", "user")

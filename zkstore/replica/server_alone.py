@@ -9,28 +9,28 @@ from zkstore.wire import versions
 from zkstore.wire.messages import ENROLLED, FRESH
 from zkstore.wire.segment import Segment
 from zkstore.zab import membership
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.settings import DurableState, PeerSettings
 
 
-class Unread:
+class StandaloneHistory:
     """The segment history that a standalone server gives its peer. No learner reads it, so only its end matters."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
 
     @property
-    def start(self) -> Point:
+    def start(self) -> LogPosition:
         """The tree's position, because no segments are kept for other servers."""
         return self._replica.tree.zxid, self._replica.applied_crc
 
     @property
-    def end(self) -> Point:
+    def end(self) -> LogPosition:
         """The same as `start`, because a segment is committed as soon as it is on the local disk."""
         return self.start
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the end, or None if that is after `zxid`."""
         return self.end if self.end[0] <= zxid else None
 
@@ -39,7 +39,7 @@ class Unread:
         return []
 
 
-def alone(
+def standalone_member(
     replica: Replica,
     *,
     promised_epoch: int = 0,
@@ -62,4 +62,4 @@ def alone(
     promised_epoch = max(promised_epoch, epoch)
     enrolment = FRESH if ensemble_id is None else ENROLLED
     state = DurableState(promised_epoch, max(adopted_epoch, epoch), zxid, crc, zxid, ensemble_id, enrolment)
-    return StateMachine(settings, members, state, Unread(replica), replica, names_members=False)
+    return StateMachine(settings, members, state, StandaloneHistory(replica), replica, names_members=False)

@@ -6,22 +6,22 @@ They get no reply. The caller checks the tree later to see whether the write too
 from __future__ import annotations
 
 from zkstore.model.acl import SUPER
-from zkstore.replica.clients.connecting import new_id
-from zkstore.replica.leading.leader import Leading
-from zkstore.replica.learning import Learning
+from zkstore.replica.clients.connecting import new_session_id
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.learning import LearnerRole
 from zkstore.replica.replica import Replica
 
 
 def write(replica: Replica, opcode: int, body: bytes) -> None:
     """Submit one write. It is dropped if there is no leader."""
     role = replica.role
-    if isinstance(role, Leading):
+    if isinstance(role, LeaderRole):
         role.propose_own(opcode, body)
-    elif isinstance(role, Learning):
-        role.forward_own(new_id(replica), opcode, body, (SUPER,))
+    elif isinstance(role, LearnerRole):
+        role.forward_own(new_session_id(replica), opcode, body, (SUPER,))
 
 
-def fill(replica: Replica) -> None:
+def propose_noop(replica: Replica) -> None:
     """If this server is the leader, make sure that another txn follows the latest one."""
-    if isinstance(replica.role, Leading):
+    if isinstance(replica.role, LeaderRole):
         replica.role.propose_noop()

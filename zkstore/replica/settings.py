@@ -76,7 +76,7 @@ class ReplicaSettings:
     read_only_mode: bool = False
     local_sessions: bool = False
     local_sessions_upgrading: bool = False
-    go_over_ms: int = field(default_factory=lambda: limits.GO_OVER_MS)
+    go_over_ms: int = field(default_factory=lambda: limits.VERSION_SWITCH_DELAY_MS)
     given_up_zxids: tuple[int, int] = (0, 0)
     container_check_interval_ms: int = limits.CONTAINER_CHECK_MS
     container_never_used_ms: int = limits.CONTAINER_UNUSED_MS

@@ -17,17 +17,17 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
 from zkstore.replica.connection_memory import ConnectionMemory
-from zkstore.replica.conversation import ClientConnection, Word
+from zkstore.replica.conversation import ClientConnection, FourLetterWordHandler
 from zkstore.replica.figures import Stats
-from zkstore.replica.listings import Listings
+from zkstore.replica.listings import ChildrenCache
 from zkstore.replica.local_sessions import LocalSessions
-from zkstore.replica.long_requests import Arrivals
+from zkstore.replica.long_requests import LongRequests
 from zkstore.replica.mirrors import Mirrors
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.role import Idle, Role
+from zkstore.replica.role import IdleRole, Role
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.replica.waiting import Lookup, Syncs
+from zkstore.replica.waiting import HistoryRead, SyncQueue
 from zkstore.wire.records import ConnectRequest
 from zkstore.wire.segment import Segment
 
@@ -43,7 +43,7 @@ class Audit(Protocol):
         """Log these proposals. With `has_failed` all of them failed; otherwise each carries its own result."""
 
 
-class Witness(Protocol):
+class ApplyHook(Protocol):
     """A hook that is called before and after each txn is applied.
 
     Attributes:
@@ -181,22 +181,22 @@ class ReplicaState:
         self.conversations: dict[ClientConnection, None] = {}
         self.ready: dict[ClientConnection, None] = {}
         self.figures = Stats()
-        self.long_requests = Arrivals()
-        self.read_history: Callable[[Lookup], None] | None = None
-        self.words: dict[bytes, Word] = {}
+        self.long_requests = LongRequests()
+        self.read_history: Callable[[HistoryRead], None] | None = None
+        self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = False
         self.audit: Audit | None = None
         self.send_early: Callable[[], None] | None = None
-        self.apply_hook: Witness | None = None
+        self.apply_hook: ApplyHook | None = None
         self.notices: list[str] = []
         self.make_password = make_password
         self.next_session_id = first_session_id(settings.server_id, time_ms)
-        self.role: Role = Idle("the server is starting")
+        self.role: Role = IdleRole("the server is starting")
         self.outstanding_bytes = 0
         self.outstanding_bytes_max = limits.OUTSTANDING_BYTES_MAX
         self.pending_count = 0
         self.epoch_zxid = 0
-        self.syncs = Syncs()
+        self.syncs = SyncQueue()
         self.just_connected: dict[ClientConnection, None] = {}
         self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
@@ -205,7 +205,7 @@ class ReplicaState:
         self.tree = tree
         self.learned_zxid = tree.zxid
         self.learned_crc = self.applied_crc = crc
-        self.children_cache = Listings(tree)
+        self.children_cache = ChildrenCache(tree)
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
         self._keep_digest()

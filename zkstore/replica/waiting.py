@@ -61,7 +61,7 @@ class PendingSync:
         self.on_done(self)
 
 
-class Lookup(Protocol):
+class HistoryRead(Protocol):
     """A request that the server serves from files. It blocks its connection; see `clients.history_request`."""
 
     xid: int
@@ -79,7 +79,7 @@ class Lookup(Protocol):
         """Send the reply. Do nothing if the client has disconnected."""
 
 
-class Waiting(Protocol):
+class SyncWaiter(Protocol):
     """An operation that waits like a sync: a `PendingSync`, or the revalidation of a session."""
 
     zxid: int
@@ -90,7 +90,7 @@ class Waiting(Protocol):
         """Called when there is nothing left to wait for."""
 
 
-class Syncs:
+class SyncQueue:
     """The queue of one server's pending syncs and similar operations, in order of arrival, which is also zxid order.
 
     Attributes:
@@ -100,7 +100,7 @@ class Syncs:
     __slots__ = ("waiting",)
 
     def __init__(self) -> None:
-        self.waiting: deque[Waiting] = deque()
+        self.waiting: deque[SyncWaiter] = deque()
 
     def complete_due(self, zxid: int) -> None:
         """Complete the confirmed entries that wait for nothing after `zxid`, which has been applied."""

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.server.ports import PortAddress, Ports
-from zkstore.storage.durable_files import private
+from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ def write(data_dir: Path, ports: Ports, ensemble: EnsembleConfig | None) -> None
         rows += [("member", (each.host, each.peer_port)) for member in members for each in member.addresses[:1]]
     try:
         (data_dir / NAME).unlink(missing_ok=True)
-        with open(data_dir / NAME, "x", encoding="utf-8", opener=private) as file:
+        with open(data_dir / NAME, "x", encoding="utf-8", opener=owner_only_opener) as file:
             file.writelines(f"{kind} {address[0]} {address[1]}\n" for kind, address in rows if address)
     except OSError as error:
         logger.warning("%s: cannot write the addresses file for `zkstore status`: %s", data_dir, error.strerror)

@@ -30,7 +30,7 @@ from zkstore.server.access.authentication import tls_settings
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.companions import NoPeers, Peers
-from zkstore.server.member.disk_tasks import Overrule
+from zkstore.server.member.disk_tasks import MarkLinesOutdated
 from zkstore.server.member.host import Host
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -53,7 +53,7 @@ def after_takeover(config: Config, store: Store, recovered: Recovered) -> Config
         return config
     from zkstore.takeover import founding
 
-    note, ensemble = founding.read_note(store), config.ensemble
+    note, ensemble = founding.read_record(store), config.ensemble
     if note is None or not note.has_succeeded:
         return config
     founding.finish(store, recovered.tree, note.founding)
@@ -160,7 +160,7 @@ class Cluster:
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),
             dispatch=self._dispatch,
             on_client_move=self._on_client_move,
-            on_lines_outdated=lambda members_crc: self._host.record(Overrule(members_crc)),
+            on_lines_outdated=lambda members_crc: self._host.record(MarkLinesOutdated(members_crc)),
             certificates=self._certificates,
         )
 
@@ -208,7 +208,7 @@ class Cluster:
             await takeover.start_new_ensemble()
         finally:
             self._checkpoints.resume(replica.tree)
-        boot.begin_own(self._config, ensemble, self._store, self._member)
+        boot.join_new_ensemble(self._config, ensemble, self._store, self._member)
         self.peers = self._make_peers(ensemble)
         self.attach(self._host, self._port)
         self._on_takeover(ensemble)

@@ -27,13 +27,13 @@ from zkstore.replica.member import StateMachine
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.durable_files import make_directory, replace_file
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.store import Store
 from zkstore.version import VERSION
 
 logger = logging.getLogger(__name__)
 
-MISTAKES: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
+BUG_EXCEPTIONS: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that indicate a bug in zkstore if nothing catches them."""
 
 _E = TypeVar("_E", bound=Exception)
@@ -43,7 +43,7 @@ _KEPT_MAX: Final = 3
 _BATCH_ZNODES: Final = 10_000
 
 
-def as_broken(bugs: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[InvariantError]:
+def as_invariant_errors(bugs: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[InvariantError]:
     """Convert bugs to broken invariants, since no state can be trusted after one. `zxid` is the tree's zxid."""
     errors = []
     for bug in _leaves(bugs):
@@ -55,7 +55,7 @@ def as_broken(bugs: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[
     return ExceptionGroup("unexpected exceptions", errors)
 
 
-def keep(
+def save(
     broken: BaseExceptionGroup[InvariantError], store: Store, recovered: Tree, member: StateMachine | None
 ) -> None:
     """Save a crash dump in the data directory, and record its location in each error.
@@ -105,7 +105,7 @@ def _write_tree(path: Path, tree: Tree, crc: int) -> None:
     znodes = iter(tree.records.items())
     while batch := list(islice(znodes, _BATCH_ZNODES)):
         checkpoint.put_incoming(batch)
-    checkpoint.finish(Mark(tree.zxid, tree.digest, crc), dict(tree.sessions))
+    checkpoint.finish(ImageMark(tree.zxid, tree.digest, crc), dict(tree.sessions))
 
 
 def _facts(error: InvariantError, tree: Tree, member: StateMachine | None) -> dict[str, Any]:

@@ -20,13 +20,13 @@ _REAP_INTERVAL_S: Final = 1.0  # The poll interval. Code that started a child re
 _SIGNAL_EXIT_BASE: Final = 128  # Shells report death by a signal as this number plus the signal's.
 
 
-def heed_signals() -> None:
+def install_sigterm_handler() -> None:
     """Make SIGTERM terminate this process if it is PID 1. Any other process terminates by default."""
     if os.getpid() == _INIT_PID:
         signal.signal(signal.SIGTERM, _exit_on_signal)
 
 
-def ending() -> Callable[[int, object], None] | signal.Handlers:
+def exit_handler() -> Callable[[int, object], None] | signal.Handlers:
     """Return a signal handler that terminates this process immediately."""
     return _exit_on_signal if os.getpid() == _INIT_PID else signal.SIG_DFL
 
@@ -35,7 +35,7 @@ def _exit_on_signal(number: int, _: object) -> None:
     os._exit(_SIGNAL_EXIT_BASE + number)
 
 
-def is_first() -> bool:
+def is_pid1() -> bool:
     """Return whether this is PID 1 of its namespace."""
     return os.getpid() == _INIT_PID
 

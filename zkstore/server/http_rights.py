@@ -23,7 +23,7 @@ import trio
 from zkstore.errors import AuthFailedError, ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
-from zkstore.model.paths import ROOT, is_zookeepers, parent_of
+from zkstore.model.paths import ROOT, is_reserved, parent_of
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.listeners import ClientAuth
 from zkstore.past.asker import HistoryAccess
@@ -35,7 +35,7 @@ _ANYBODY: Final = (acls.ip_identity("0.0.0.0"), acls.ip_identity("::"))
 """An ACL entry that admits these addresses admits everyone, so it does not name an administrator."""
 
 
-class Rights:
+class HttpRights:
     """The permissions of one request's caller, once the server has recovered.
 
     `logged_in` holds the identities behind the caller's login cookie.
@@ -141,7 +141,7 @@ class Rights:
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
         is_open = acls.allows_all(acl, acls.ALL, self._identities, self._settings.any_sasl_user)
-        return is_open or self._settings.skip_acl or is_zookeepers(path)
+        return is_open or self._settings.skip_acl or is_reserved(path)
 
     async def check_host_name(self) -> None:
         """Raise HttpError if the request may come from another website (see `net.http.guard`).

@@ -69,9 +69,9 @@ class TerminalFormatter(logging.Formatter):
         if colour is not None:
             level = f"{colour}{level}{_PLAIN}"
         facts = "".join(f" {name}={value}" for name, value in _extra(record).items())
-        line = f"{time} {level} " + escaping.on_a_line(_message(record) + facts)
+        line = f"{time} {level} " + escaping.escape_line(_message(record) + facts)
         if record.exc_info:
-            line += "\n" + escaping.in_lines(self.formatException(record.exc_info))
+            line += "\n" + escaping.escape_lines(self.formatException(record.exc_info))
         return line
 
 
@@ -102,12 +102,12 @@ class JsonFormatter(logging.Formatter):
 
 
 def _message(record: logging.LogRecord) -> str:
-    return escaping.cut(record.getMessage(), escaping.MESSAGE_CHARACTERS_MAX)
+    return escaping.shorten(record.getMessage(), escaping.MESSAGE_CHARACTERS_MAX)
 
 
 def _extra(record: logging.LogRecord) -> dict[str, Any]:
     return {
-        name: escaping.cut(value, escaping.MESSAGE_CHARACTERS_MAX) if isinstance(value, str) else value
+        name: escaping.shorten(value, escaping.MESSAGE_CHARACTERS_MAX) if isinstance(value, str) else value
         for name, value in record.__dict__.items()
         if name not in _STANDARD_FIELDS
     }

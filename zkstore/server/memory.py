@@ -86,7 +86,7 @@ _BELOW_LIMIT_TEXTS: Final = {
 }
 
 
-class Limit(NamedTuple):
+class MemoryLimit(NamedTuple):
     """The server's current memory limit.
 
     Attributes:
@@ -120,7 +120,7 @@ class Allowance(NamedTuple):
     batch_bytes_max: int
 
 
-class Budget:
+class MemoryBudget:
     """Divides the memory between the tree and the work that cannot be rejected."""
 
     def __init__(self) -> None:
@@ -138,13 +138,13 @@ class Budget:
         slack = _SLACK_PARTS * part
         work = min(_WORK_BYTES, _WORK_PARTS_MAX * part)
         closing = _CLOSING_BYTES * sum(map(len, tree.ephemerals.values()))
-        connections = connection_memory.least_bytes(min(limit_bytes, system_bytes))
+        connections = connection_memory.guaranteed_bytes(min(limit_bytes, system_bytes))
         reserve = _COPIES * outstanding_max + work + slack + connections + max(growth_bytes(tree), closing)
         mark = max(0, min(limit_bytes, system_bytes - reserve))
         credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
         # Python keeps the memory of small deleted znodes for reuse, so the kernel still counts it as used. New znodes
         # of another size cannot reuse it, so only a little is credited.
-        weight = weight_bytes(tree.data_bytes, len(tree.records))
+        weight = estimate_bytes(tree.data_bytes, len(tree.records))
         self._weight_max = max(self._weight_max, weight)
         headroom = mark - used_bytes + min(self._weight_max - weight, credit_max)
         # Hysteresis keeps the result from flapping.
@@ -152,7 +152,7 @@ class Budget:
         return Allowance(self._is_tight, headroom, limit_bytes - mark, outstanding_max, max(headroom // 3, work // 2))
 
 
-def weight_bytes(data_bytes: int, znodes: int) -> int:
+def estimate_bytes(data_bytes: int, znodes: int) -> int:
     """Estimate the memory for this many znodes, whose paths and data total `data_bytes`."""
     return data_bytes + _ZNODE_BYTES * znodes
 
@@ -167,13 +167,13 @@ def growth_bytes(tree: Tree) -> int:
     return rebuilt + max(0, rebuilt - sys.getsizeof(tree.records))
 
 
-def empty(tree: Tree) -> None:
+def free_tree(tree: Tree) -> None:
     """Free the znodes of a tree that is no longer served and is about to be replaced."""
     tree.discard_znodes()
-    give_back()
+    release_free_memory()
 
 
-def give_back() -> None:
+def release_free_memory() -> None:
     """Make the C library return free memory to the kernel, instead of keeping it for the thread that freed it."""
     _glibc_function("malloc_trim")(0)
 
@@ -184,7 +184,7 @@ def is_scarce(used_bytes: int, system_bytes: int) -> bool:
 
 
 @cache
-def stop_hoarding() -> None:
+def enable_eager_release() -> None:
     """From now on, make the C library return each large block to the kernel when it is freed.
 
     By default it keeps such blocks per thread, so that each thread holds its peak usage, which is more than
@@ -193,7 +193,7 @@ def stop_hoarding() -> None:
     """
     for option, value in _EAGER_MALLOC_OPTIONS:
         _glibc_function("mallopt")(option, value)
-    give_back()
+    release_free_memory()
 
 
 @cache
@@ -213,13 +213,13 @@ def guard(what: str, instead: str) -> Callable[..., None]:
     Call the check often, with the bytes that the next step needs if they are known. It raises StorageError if `what`
     would exceed the limit. `instead` is the advice in that error.
     """
-    now = limit_now()
+    now = current_limit()
     limit = min(now.growth_bytes, now.own_bytes - now.own_bytes // _GUARD_DIVISOR)
 
     def check_memory(needed_bytes: int = 0) -> None:
         if resident_bytes() + needed_bytes <= limit:
             return
-        give_back()
+        release_free_memory()
         if resident_bytes() + needed_bytes > limit:
             message = f"{what} does not fit into the server's memory ({limit >> 20} MiB)"
             raise StorageError(message, advice=f"{instead}, or give the server more memory")
@@ -232,11 +232,11 @@ def child_command() -> list[str]:
 
     The child fails if it needs more than is left now. If memory still runs out, the OOM killer picks the child first.
     """
-    limit = limit_now()
+    limit = current_limit()
     if limit.is_unset:
         return [sys.executable, "-m", "zkstore"]
     system = limit.own_bytes
-    give_back()
+    release_free_memory()
     left = max(system - resident_bytes() - system // _IN_FLIGHT_DIVISOR, _CHILD_BYTES_MIN)
     return [sys.executable, "-c", _CHILD, str(left)]
 
@@ -257,13 +257,13 @@ def limited_to(bytes_max: int | None) -> Iterator[None]:
         _settings.remove(bytes_max)
 
 
-def limit_now() -> Limit:
+def current_limit() -> MemoryLimit:
     """Return this process's current limit. A container's limit can change while it runs."""
     machine, cgroup_limit = machine_bytes(), default_limit_bytes()
     growth = min([int(machine * _SHARE_OF_CGROUP), *_settings, *filter(None, [cgroup_limit])])
     total = min([machine, *_settings, *([int(cgroup_limit / _SHARE_OF_CGROUP)] if cgroup_limit else [])])
     own = min([total, *left_by_others_bytes()]) if cgroup_limit else total
-    return Limit(total, own, growth, total == machine)
+    return MemoryLimit(total, own, growth, total == machine)
 
 
 def machine_bytes() -> int:

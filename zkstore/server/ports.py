@@ -69,7 +69,7 @@ def open_ports(config: Config) -> Ports:
 # --- moving ---------------------------------------------------------------------------------------
 
 
-def as_agreed(config: Config, started_with: Member, agreed: Member | None) -> Config:
+def with_committed_addresses(config: Config, started_with: Member, agreed: Member | None) -> Config:
     """Return `config` with the client addresses of the `agreed` line, where they differ from `started_with`.
 
     A line without a client address changes nothing. A line with only a port keeps the configured interface.

@@ -25,7 +25,7 @@ import trio
 from zkstore.configuration.config import Config
 from zkstore.server import first_process
 from zkstore.server.notify import ServiceManager
-from zkstore.server.service import Service, WordsOf, open_service
+from zkstore.server.service import Service, WordsFactory, open_service
 from zkstore.version import VERSION
 
 logger = logging.getLogger(__name__)
@@ -35,22 +35,22 @@ UNTIL_STDIN_ENDS: Final = "--until-stdin-ends"
 
 _SHUTDOWN_TIMEOUT_S: Final = 4.5
 
-Beside = Callable[[Config], AbstractAsyncContextManager[Callable[[Service], None]]]
+SideServices = Callable[[Config], AbstractAsyncContextManager[Callable[[Service], None]]]
 """Services of a higher layer that run for the life of the process. Their callback gets the recovered service."""
 
 
 @asynccontextmanager
-async def nothing(_: Config) -> AsyncIterator[Callable[[Service], None]]:
+async def no_side_services(_: Config) -> AsyncIterator[Callable[[Service], None]]:
     """Run no side services."""
     yield lambda _: None
 
 
 async def serve(
     config: Config,
-    words_of: WordsOf,
+    words_of: WordsFactory,
     announce: Callable[[str], None],
     leave: Callable[[], None] | None = None,
-    beside: Beside = nothing,
+    beside: SideServices = no_side_services,
 ) -> None:
     """Serve until a signal stops the server. `announce` is called with one line once it is serving.
 
@@ -67,7 +67,7 @@ async def serve(
     def hang_up(number: int, _: object) -> None:
         """Exit on SIGHUP, unless the terminal is still open."""
         if not has_terminal():
-            signal.signal(number, first_process.ending())
+            signal.signal(number, first_process.exit_handler())
             signal.raise_signal(number)
 
     signal.signal(signal.SIGHUP, hang_up)
@@ -81,13 +81,13 @@ async def serve(
             attach(service)
             # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
             # comes.
-            signal.signal(signal.SIGINT, first_process.ending())
+            signal.signal(signal.SIGINT, first_process.exit_handler())
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 await nursery.start(service.run)
                 async with trio.open_nursery() as waiting:
                     waiting.start_soon(_announce, service, config, announce, manager)
                     waiting.start_soon(manager.ping_watchdog)
-                    if first_process.is_first():
+                    if first_process.is_pid1():
                         waiting.start_soon(first_process.reap)
                     async for number in signals:
                         if number == signal.SIGHUP and has_terminal():
@@ -128,7 +128,7 @@ def _exit_after_timeout(leave: Callable[[], None]) -> None:
     leave()
 
 
-def end_with_stdin() -> None:
+def stop_on_stdin_eof() -> None:
     """Send this process a SIGTERM when its standard input reaches EOF.
 
     That happens when the process at the other end of the pipe exits for any reason. It also works during a blocked

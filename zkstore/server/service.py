@@ -30,21 +30,21 @@ from zkstore.errors import ConfigError, DiskFullError, InvariantError
 from zkstore.model import zxid
 from zkstore.net.client_port import ClientPort
 from zkstore.net.connection import PortSettings
-from zkstore.replica.conversation import Word
+from zkstore.replica.conversation import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server import addresses_file, crash_dump, descriptors, memory
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.company import Cluster, after_takeover
-from zkstore.server.history.catching_up import CatchingUp
-from zkstore.server.history.forgetting import Forgetting
+from zkstore.server.history.catching_up import MirrorCatchUp
+from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
-from zkstore.server.ports import as_agreed, move_ports, open_ports
+from zkstore.server.ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.view import ServerView
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.zab.membership import Member
@@ -70,7 +70,7 @@ _SWITCH_INTERVAL_S: Final = 0.0005
 # thresholds keep it from scanning the rest too often.
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
 
-WordsOf = Callable[[ServerView], Mapping[bytes, Word]]
+WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
 """Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""
 
 
@@ -85,17 +85,17 @@ class Service:
     """
 
     def __init__(
-        self, config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsOf
+        self, config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsFactory
     ) -> None:
         config = after_takeover(config, store, recovered)
-        self.clean_note: CleanNote | None = None
+        self.clean_note: ShutdownMarker | None = None
         self.token = owner_token.new()
         self._store = store
         self._stopping = trio.Event()
         self._tick_s = longest_sleep_s(config)
         self._next_limit_check_ms = self._next_trim_ms = 0
-        self._limit = memory.limit_now()
-        self._budget = memory.Budget()
+        self._limit = memory.current_limit()
+        self._budget = memory.MemoryBudget()
         self.replica = Replica(
             recovered.tree,
             replace(replica_settings(config, auth), given_up_zxids=store.log.discarded_zxids),
@@ -107,7 +107,7 @@ class Service:
         self.member = boot.make_member(config, store, recovered, self.replica)
         if config.ensemble is not None:
             ensemble = config.ensemble
-            config = as_agreed(config, ensemble.me, self.member.peer.own_line)
+            config = with_committed_addresses(config, ensemble.me, self.member.peer.own_line)
         self.ports = open_ports(config)
         certificates = auth.peer_certificates
         self._files = [files for files in (auth.certificates, certificates, auth.users) if files is not None]
@@ -159,8 +159,8 @@ class Service:
 
             self.history = HistoryService(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
             self.replica.mirrors.key = secrets.token_bytes(16)
-        self.forgetting = Forgetting(self.replica, store, self.checkpoints, is_alone=config.ensemble is None)
-        self._mirror_catch_up = CatchingUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
+        self.forgetting = ForgetWorker(self.replica, store, self.checkpoints, is_alone=config.ensemble is None)
+        self._mirror_catch_up = MirrorCatchUp(self.replica, config.data_dir, config.data_log_dir, self.port.settle)
         self.forgetting.readers.append(self._mirror_catch_up.invalidate)
         if self.history is not None:
             self.forgetting.readers.append(self.history.invalidate)
@@ -224,8 +224,8 @@ class Service:
                 await self.cluster.peers.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()
-        except* crash_dump.MISTAKES as bugs:
-            raise crash_dump.as_broken(bugs, self.replica.tree.zxid) from None
+        except* crash_dump.BUG_EXCEPTIONS as bugs:
+            raise crash_dump.as_invariant_errors(bugs, self.replica.tree.zxid) from None
         finally:
             self.port.close()
             self.cluster.peers.close()
@@ -249,9 +249,9 @@ class Service:
         tree = self.replica.tree
         await self.checkpoints.write_final()
         with contextlib.suppress(DiskFullError):  # The next start records it.
-            boot.note_version(self._store, self.member, is_ending=True)
+            boot.record_version(self._store, self.member, is_ending=True)
         failpoints.hit("service.before_note")
-        self.clean_note = CleanNote(tree.zxid, tree.digest, wall_ms())
+        self.clean_note = ShutdownMarker(tree.zxid, tree.digest, wall_ms())
 
     def _dispatch(self, event: Callable[[], None]) -> None:
         """Run a member event that happened outside the client port's loop."""
@@ -261,7 +261,9 @@ class Service:
 
     def _move_clients(self, before: Member, now: Member) -> None:
         """Move the client ports after a reconfig has changed this server's line."""
-        self.ports, self._bound = move_ports(self.ports, self._bound, as_agreed(self._bound, before, now))
+        self.ports, self._bound = move_ports(
+            self.ports, self._bound, with_committed_addresses(self._bound, before, now)
+        )
         self.port.listen_on(self.ports.listeners)
         addresses_file.write(self._bound.data_dir, self.ports, self._bound.ensemble)
         self.view.update_config(self._bound)
@@ -294,14 +296,14 @@ class Service:
         replica = self.replica
         if replica.now_ms >= self._next_limit_check_ms:  # A container's limit can change while it runs.
             self._next_limit_check_ms = replica.now_ms + _LIMIT_CHECK_INTERVAL_MS
-            self._limit = memory.limit_now()
+            self._limit = memory.current_limit()
         limit, used = self._limit, memory.resident_bytes()
         if memory.is_scarce(used, limit.own_bytes):
-            memory.stop_hoarding()
+            memory.enable_eager_release()
         allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         if allowance.is_tight and (not replica.is_memory_tight or replica.now_ms >= self._next_trim_ms):
             self._next_trim_ms = replica.now_ms + _TRIM_INTERVAL_MS
-            memory.give_back()
+            memory.release_free_memory()
             used = memory.resident_bytes()
             allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         replica.memory.set_limit(limit.total_bytes, allowance.headroom_bytes)
@@ -327,7 +329,7 @@ class Service:
 
 
 @contextlib.asynccontextmanager
-async def open_service(config: Config, words_of: WordsOf) -> AsyncIterator[Service]:
+async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[Service]:
     """Recover a server and open its ports. Raises ConfigError and StorageError, after releasing everything."""
     started_s = time.perf_counter()
     descriptors.raise_limit()
@@ -347,15 +349,15 @@ async def open_service(config: Config, words_of: WordsOf) -> AsyncIterator[Servi
             yield service
     except* InvariantError as broken:
         if service is not None:
-            crash_dump.keep(broken, store, service.replica.tree, service.member)
+            crash_dump.save(broken, store, service.replica.tree, service.member)
         else:
-            crash_dump.keep(broken, store, at_start[0].tree, None)
+            crash_dump.save(broken, store, at_start[0].tree, None)
         raise
     finally:
         _close(store, None if service is None else service.clean_note)
 
 
-def _close(store: Store, note: CleanNote | None) -> None:
+def _close(store: Store, note: ShutdownMarker | None) -> None:
     """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
     try:
         store.close(note)
@@ -416,9 +418,9 @@ def _log_extension(config: Config) -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state = quick.state(is_wanted=config.compiled)
     if state in (quick.ExtensionState.STALE, quick.ExtensionState.BROKEN):
-        logger.warning("the server runs %s%s", quick.MEANINGS[state], quick.error and f" ({quick.error})")
+        logger.warning("the server runs %s%s", quick.STATE_DESCRIPTIONS[state], quick.error and f" ({quick.error})")
     else:
-        logger.info("the server runs %s", quick.MEANINGS[state])
+        logger.info("the server runs %s", quick.STATE_DESCRIPTIONS[state])
 
 
 def _log_recovery(recovered: Recovered, took_ms: float) -> None:

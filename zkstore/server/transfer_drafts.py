@@ -14,7 +14,7 @@ SNAPSHOT: Final = ".snapshot-for-http"
 RESTORE: Final = ".restore-from-http"
 
 
-def remove_left(data_dir: Path) -> None:
+def remove_leftovers(data_dir: Path) -> None:
     """Remove leftover files. The caller must hold the directory's lock, or another server may be using them."""
     shutil.rmtree(data_dir / SNAPSHOT, ignore_errors=True)
     with suppress(OSError):

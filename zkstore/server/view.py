@@ -236,13 +236,13 @@ class ServerView:
         settings = self._replica.settings
         caller = acls.ip_identity(address)
         if scheme == "x509" and certificate is not None:
-            return [caller, *identification.prove_certificate(settings, certificate)]
+            return [caller, *identification.verify_certificate(settings, certificate)]
         if scheme not in settings.acl_schemes:
             raise AuthFailedError
         if scheme == "sasl":
             user, _, password = credential.decode("utf-8", "replace").partition(":")
-            return [caller, *identification.prove_sasl_user(settings, user, password)]
-        return [caller, *identification.prove(settings, scheme, credential, caller)]
+            return [caller, *identification.verify_sasl_password(settings, user, password)]
+        return [caller, *identification.verify_credential(settings, scheme, credential, caller)]
 
     def is_super(self, scheme: str, credential: bytes, address: str) -> bool:
         """Return whether the credential is that of the user super. Raises AuthFailedError."""

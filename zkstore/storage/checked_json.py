@@ -16,7 +16,7 @@ from zkstore.errors import DamageError
 _CHECK: Final = "check"
 
 
-class CleanNote(NamedTuple):
+class ShutdownMarker(NamedTuple):
     """Written on a clean shutdown. It identifies the tree that the next recovery must reach or pass through."""
 
     zxid: int
@@ -39,10 +39,10 @@ def decode(content: bytes) -> dict[str, Any]:
     return facts
 
 
-def read_clean_note(path: Path) -> CleanNote | None:
+def read_shutdown_marker(path: Path) -> ShutdownMarker | None:
     """Return the clean-shutdown marker, or None if there is none. Raises DamageError."""
     try:
-        note = CleanNote(**decode(path.read_bytes()))
+        note = ShutdownMarker(**decode(path.read_bytes()))
         if not all(isinstance(field, int) for field in note):
             raise ValueError("its values are not whole numbers")
         return note

@@ -27,10 +27,10 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, image
-from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, translating
-from zkstore.storage.env import MAP_BYTES, Environment, lmdb_error, translated
-from zkstore.storage.image import Counts, Mark, Progress
-from zkstore.storage.large_files import Haste
+from zkstore.storage.durable_files import make_directory, storage_errors, sync_directory, sync_file
+from zkstore.storage.env import MAP_BYTES, Environment, from_lmdb_error, lmdb_error
+from zkstore.storage.image import ImageMark, Progress, TreeCounts
+from zkstore.storage.large_files import Urgency
 from zkstore.storage.lmdb_file import way_back
 from zkstore.storage.lmdb_file.page_file import PageFile
 
@@ -72,14 +72,14 @@ class Checkpoint:
         """Return whether the file exists and is not empty. It may still be corrupt."""
         return self._file.exists() and self._file.stat().st_size > 0
 
-    def mark(self) -> Mark | None:
+    def mark(self) -> ImageMark | None:
         """Return the checkpoint's mark, or None if there is no checkpoint. Raises FormatTooNewError and DamageError."""
         if not self.exists():
             return None
         with self._opened() as env:
             return image.read_mark(env)
 
-    def load(self) -> tuple[Tree, Mark] | None:
+    def load(self) -> tuple[Tree, ImageMark] | None:
         """Load the tree and verify its digest, or return None if there is none.
 
         Raises FormatTooNewError and DamageError.
@@ -89,7 +89,7 @@ class Checkpoint:
         assert self._env is None, "the checkpoint is being written"
         return image.load(self.path, self.progress)
 
-    def copy_to(self, file: Path, urgency: Haste) -> int:
+    def copy_to(self, file: Path, urgency: Urgency) -> int:
         """Write and sync a compacted copy, and return its CRC-32. Raises the same as `Environment.copy_to`."""
         with self._opened() as env:
             return env.copy_to(file, urgency)
@@ -146,7 +146,7 @@ class Checkpoint:
         self._is_copy = True
         try:
             make_directory(self._copy)
-            with translating(self._copy):
+            with storage_errors(self._copy):
                 shutil.copy(self._file, self._copy)
             self._open(self._copy)
         except StorageError:
@@ -198,17 +198,17 @@ class Checkpoint:
 
     def finish(
         self,
-        mark: Mark,
+        mark: ImageMark,
         sessions: dict[int, SessionRecord],
-        counts: Counts | None = None,
-        urgency: Haste | None = None,
+        counts: TreeCounts | None = None,
+        urgency: Urgency | None = None,
     ) -> None:
         """Commit and sync all changes as the tree at `mark`. Raises GivenUpError if the deadline passes first.
 
         The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed.
         """
         if urgency is None:
-            urgency = Haste()
+            urgency = Urgency()
             urgency.set()
 
         def commit(env: Environment) -> None:
@@ -218,7 +218,7 @@ class Checkpoint:
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
                 with PageFile(self._file) as pages:
-                    way_back.note(self.path, pages.next_undo_record())
+                    way_back.write(self.path, pages.next_undo_record())
             self._batch.commit()
 
         self._run_step(commit)
@@ -236,14 +236,14 @@ class Checkpoint:
     def roll_back(self) -> None:
         """Roll back the last batch if it may not have reached the disk completely. Raises StorageError."""
         shutil.rmtree(self._copy, ignore_errors=True)
-        if way_back.noted(self.path) is not None:
+        if way_back.read(self.path) is not None:
             try:
                 self._apply_undo()
             except DamageError:
                 return  # `load` reports the damage, and a new checkpoint replaces this file, too.
-            with translating(self._file):
+            with storage_errors(self._file):
                 sync_file(self._file)
-        way_back.forget(self.path)
+        way_back.remove(self.path)
 
     # --- replacing the checkpoint -----------------------------------------------------------------
 
@@ -255,7 +255,7 @@ class Checkpoint:
         """
         assert self._env is None, "a checkpoint is in progress"
         shutil.rmtree(self._old_path, ignore_errors=True)
-        with translating(self.path):
+        with storage_errors(self.path):
             failpoints.hit("checkpoint.replace.before_move")
             if self.path.exists():
                 directory_moves.move(self.path, self._old_path)
@@ -268,7 +268,7 @@ class Checkpoint:
 
     def finish_replacing(self, path: Path) -> None:
         """Complete a `replace_by` that a crash interrupted between its two renames, if any. Raises StorageError."""
-        with translating(self.path):
+        with storage_errors(self.path):
             if self._old_path.exists() and not self.path.exists():
                 directory_moves.move(path, self.path)
                 sync_directory(self.path.parent)
@@ -276,7 +276,7 @@ class Checkpoint:
 
     def move_to(self, path: Path) -> None:
         """Move the checkpoint's directory aside, replacing what is at the target. Raises StorageError."""
-        with translating(self.path):
+        with storage_errors(self.path):
             if self.path.exists():
                 shutil.rmtree(path, ignore_errors=True)
                 failpoints.hit("checkpoint.aside.before_rename")
@@ -305,12 +305,12 @@ class Checkpoint:
         stats = [self._batch.stat(database) for database in env.databases.values()]
         return sum((stat["leaf_pages"] + stat["branch_pages"]) * stat["psize"] for stat in stats)
 
-    def _sync(self, urgency: Haste) -> None:
+    def _sync(self, urgency: Urgency) -> None:
         """Sync the committed batch. If that fails, the previous checkpoint remains in effect."""
         env = self._env
         assert env is not None, "no checkpoint is in progress"
         try:
-            with translating(self._file):
+            with storage_errors(self._file):
                 failpoints.hit("checkpoint.finish.before_sync")
             env.sync(urgency)
         except StorageError:
@@ -318,17 +318,17 @@ class Checkpoint:
                 self._apply_undo()  # Keep the undo record: it is unknown how much of this batch is on disk.
             raise
         if self._is_copy:  # A crash leaves the old file or the new one.
-            with translating(self._file):
+            with storage_errors(self._file):
                 (self._copy / self._file.name).rename(self._file)
                 sync_directory(self.path)
-        way_back.forget(self.path)
+        way_back.remove(self.path)
         failpoints.hit("checkpoint.finish.after_commit")
 
     def _apply_undo(self) -> None:
         with PageFile(self._file) as pages:
             taken_back, page_bytes = pages.active_undo, pages.page_bytes
         if taken_back is not None:
-            with translating(self._file), self._file.open("r+b", buffering=0) as file:
+            with storage_errors(self._file), self._file.open("r+b", buffering=0) as file:
                 os.pwrite(file.fileno(), taken_back.head, taken_back.page * page_bytes)
 
     @contextmanager
@@ -359,7 +359,7 @@ class Checkpoint:
                     left = self._steps
         except lmdb.Error as error:
             self.abandon()
-            raise translated(error, self.path) from error
+            raise from_lmdb_error(error, self.path) from error
         except StorageError:
             self.abandon()
             raise

@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple
 from zkstore import failpoints
 from zkstore.errors import DamageError, DirectoryUnusableError, FormatTooNewError
 from zkstore.storage import checked_json
-from zkstore.storage.durable_files import make_directory, refuse_lost_link, replace_file, unreadable, unusable
+from zkstore.storage.durable_files import make_directory, reject_dangling_link, replace_file, unreadable, unusable
 from zkstore.version import VERSION
 from zkstore.wire import versions
 
@@ -43,14 +43,14 @@ _UPGRADED_FORMAT: Final = 2
 _ENSEMBLE_VERSION: Final = "ensemble_version"
 _OVERFLOWED_ZXID: Final = "overflowed_zxid"
 
-DRAFT: Final = ".incoming"
+IMPORT_TEMP_NAME: Final = ".incoming"
 """The temporary directory in which an import or a restore builds a new data directory."""
 
 _OWN_NAMES: Final = frozenset(
     {"format", "log", "tree", "tree.incoming", "tree.damaged", "snapshots", "lock", "clean", "opening", "myid"}
 )
 _REPLACED_NAMES: Final = ("tree", "tree.incoming", "tree.damaged", "snapshots")
-ASIDE_PREFIX: Final = "damaged-"
+QUARANTINE_PREFIX: Final = "damaged-"
 BROKEN_PREFIX: Final = "broken-"
 _APACHE: Final = "version-2"
 _APACHE_SNAPSHOT: Final = re.compile(r"snapshot\.[0-9a-f]{1,16}(?:\.gz|\.snappy)?")
@@ -162,7 +162,7 @@ def format_version(directory: DataDirectory) -> int:
     return int((_read_format(directory) or {}).get("format_version", FORMAT_VERSION))
 
 
-class Reached(NamedTuple):
+class VersionState(NamedTuple):
     """What the format file records to keep older releases from opening the directory.
 
     Attributes:
@@ -174,18 +174,18 @@ class Reached(NamedTuple):
     overflowed_zxid: int = 0
 
 
-NEVER_GONE_OVER: Final = Reached()
+FIRST_VERSION_STATE: Final = VersionState()
 
 
-def reached(directory: DataDirectory) -> Reached:
+def read_version_state(directory: DataDirectory) -> VersionState:
     """Read the directory's `VersionState`. Raises the same as `store_id`."""
     content = _read_format(directory) or {}
-    return Reached(int(content.get(_ENSEMBLE_VERSION, versions.FIRST)), int(content.get(_OVERFLOWED_ZXID, 0)))
+    return VersionState(int(content.get(_ENSEMBLE_VERSION, versions.FIRST)), int(content.get(_OVERFLOWED_ZXID, 0)))
 
 
 def ensemble_version(directory: DataDirectory) -> int:
     """Return the version that the directory's ensemble has moved to. Raises the same as `store_id`."""
-    return reached(directory).version
+    return read_version_state(directory).version
 
 
 def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
@@ -206,20 +206,20 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
             where=directory.format,
             advice="Restore it from a backup",
         ) from error
-    spoken = versions.SPOKEN
+    spoken = versions.SUPPORTED
     if reached > spoken.most:
         raise FormatTooNewError(
             f"the ensemble of this server has moved to version {reached}, and zkstore {VERSION} knows {spoken}",
             where=directory.root,
             advice="Start the newer zkstore again; nothing was changed",
         )
-    refuse_unknown(
+    check_format_version(
         format_version, FORMAT_VERSION if _ENSEMBLE_VERSION not in content else _UPGRADED_FORMAT, directory.format
     )
     return content
 
 
-def write_format(directory: DataDirectory, store_id: bytes, reached: Reached = NEVER_GONE_OVER) -> None:
+def write_format(directory: DataDirectory, store_id: bytes, reached: VersionState = FIRST_VERSION_STATE) -> None:
     """Write the format file, which marks the directory as in use and ties it to the log with the same id.
 
     A later ensemble version also raises the format version. Releases that know nothing of ensemble versions accept only
@@ -239,7 +239,7 @@ def write_format(directory: DataDirectory, store_id: bytes, reached: Reached = N
     failpoints.hit("format.after_write")
 
 
-def refuse_unknown(found: int, known: int, where: Path, *, oldest: int = 1) -> None:
+def check_format_version(found: int, known: int, where: Path, *, oldest: int = 1) -> None:
     """Raise FormatTooNewError unless `found` is between `oldest`, the first released format, and `known`."""
     if found < oldest:
         raise FormatTooNewError(
@@ -266,7 +266,7 @@ def _restrict_permissions(root: Path) -> None:
     with suppress(OSError):
         for entry in list(root.iterdir()):
             name = entry.name.removeprefix(".").removesuffix(".draft")
-            if name in _OWN_NAMES or name.startswith((ASIDE_PREFIX, BROKEN_PREFIX)):
+            if name in _OWN_NAMES or name.startswith((QUARANTINE_PREFIX, BROKEN_PREFIX)):
                 _restrict_file(entry)
                 for folder, _, files in os.walk(entry):
                     for file in files:
@@ -285,7 +285,7 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
         if (root / "format").exists():
             return
         apache_entry = _find_apache_entry(root)
-        is_draft = (root / DRAFT).exists()
+        is_draft = (root / IMPORT_TEMP_NAME).exists()
         taken = [name for name in _REPLACED_NAMES if _is_foreign(root / name)]
     except OSError as error:
         raise unusable(root, error) from error
@@ -293,7 +293,7 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
         raise DirectoryUnusableError(
             "an import or a restore into this directory is in progress, or was interrupted",
             where=root,
-            advice=f"Wait for it to finish, or run it again; to start with an empty tree, delete {root / DRAFT}",
+            advice=f"Wait for it to finish, or run it again; to start with an empty tree, delete {root / IMPORT_TEMP_NAME}",
         )
     if apache_entry:
         raise DirectoryUnusableError(
@@ -309,7 +309,7 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
         )
 
 
-def has_apaches_data(root: Path) -> bool:
+def has_apache_data(root: Path) -> bool:
     """Return whether Apache ZooKeeper keeps data in `root`/version-2.
 
     There is no data after a fresh zkServer-initialize.sh, or if the server never served. An unreadable directory is
@@ -324,11 +324,11 @@ def has_apaches_data(root: Path) -> bool:
 
 def _find_apache_entry(root: Path) -> str:
     """Return the name of an entry that shows `root` to be Apache's dataDir or its version-2, or "" if none does."""
-    if has_apaches_data(root):
+    if has_apache_data(root):
         return f"{_APACHE}/"
     if (root / "log" / "data.mdb").exists():  # This is a log directory in use, whatever else it contains.
         return ""
-    refuse_lost_link(root / _APACHE)  # Otherwise an empty tree would replace the one on the unmounted disk.
+    reject_dangling_link(root / _APACHE)  # Otherwise an empty tree would replace the one on the unmounted disk.
     return next((entry.name for entry in sorted(root.iterdir()) if _is_apache_file(entry)), "")
 
 
@@ -358,7 +358,7 @@ def _check_no_overlap(directory: DataDirectory) -> None:
     below = log_root.relative_to(root).parts[0] if log_root.is_relative_to(root) else ""
     if (
         below in _REPLACED_NAMES
-        or below.startswith((ASIDE_PREFIX, BROKEN_PREFIX))
+        or below.startswith((QUARANTINE_PREFIX, BROKEN_PREFIX))
         or root.is_relative_to(log_root / "log")
     ):
         raise DirectoryUnusableError(

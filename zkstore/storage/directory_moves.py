@@ -15,7 +15,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from zkstore.storage.durable_files import replace_file, sync_directory, sync_file, translating
+from zkstore.storage.durable_files import replace_file, storage_errors, sync_directory, sync_file
 
 _MARKER_SUFFIX: Final = ".zkstore-move"
 
@@ -32,14 +32,14 @@ def discard(source: Path, trash: Path) -> None:
         _begin_move_by_files(source, "")  # Moving a file out of a container image would copy it.
 
 
-def is_going(path: Path) -> bool:
+def is_being_moved(path: Path) -> bool:
     """Return whether a directory is being moved or removed, so that any of its files may be missing."""
     return _marker_of(path).exists()
 
 
 def finish(parent: Path) -> None:
     """Complete interrupted moves in `parent`, which this process must own. Raises StorageError."""
-    with translating(parent):
+    with storage_errors(parent):
         for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
             _complete_move(marker)
 

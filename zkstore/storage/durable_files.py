@@ -26,7 +26,7 @@ def make_directory(path: Path) -> None:
     missing = []
     try:
         while not path.exists():
-            refuse_lost_link(path)
+            reject_dangling_link(path)
             missing.append(path)
             path = path.parent
         if not path.is_dir():
@@ -42,7 +42,7 @@ def make_directory(path: Path) -> None:
         raise unusable(path, error) from error
 
 
-def refuse_lost_link(path: Path) -> None:
+def reject_dangling_link(path: Path) -> None:
     """Raise DirectoryUnusableError if `path` is a dangling symlink, which usually means an unmounted disk."""
     if path.is_symlink() and not path.exists():
         raise DirectoryUnusableError(
@@ -52,7 +52,7 @@ def refuse_lost_link(path: Path) -> None:
         )
 
 
-def private(path: str, flags: int) -> int:
+def owner_only_opener(path: str, flags: int) -> int:
     """An `opener` for `open` that creates files with mode 0600, whatever the umask allows."""
     return os.open(path, flags | os.O_CLOEXEC, 0o600)
 
@@ -88,7 +88,7 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
     temporary = path.with_name(f".{path.name}.draft")
     try:
         failpoints.hit("file.replace.before_write")
-        with open(temporary, "wb", opener=private) as file:
+        with open(temporary, "wb", opener=owner_only_opener) as file:
             file.write(content)
         if like is not None:
             model_status = like.stat()
@@ -103,10 +103,10 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
     except OSError as error:
         with suppress(OSError):
             temporary.unlink(missing_ok=True)
-        raise translated(error, path) from error
+        raise to_storage_error(error, path) from error
 
 
-def bytes_below(path: Path) -> int:
+def disk_usage_bytes(path: Path) -> int:
     """Return the disk space that all files below a directory use. Sparse files count by allocated blocks."""
     total = 0
     for folder, folders, files in os.walk(path):  # os.walk skips a directory that is removed concurrently.
@@ -118,7 +118,7 @@ def bytes_below(path: Path) -> int:
     return total
 
 
-def translated(error: OSError, where: Path) -> StorageError:
+def to_storage_error(error: OSError, where: Path) -> StorageError:
     """Return the StorageError that corresponds to an OSError."""
     if error.errno in FULL_CODES:
         return disk_full(where)
@@ -138,19 +138,19 @@ def unreadable(error: OSError, damage: DamageError) -> StorageError:
     if error.errno in _LOST_CODES:
         return damage
     where = Path(str(damage.where or error.filename))
-    return unusable(where, error) if error.errno in DENIED_CODES else translated(error, where)
+    return unusable(where, error) if error.errno in DENIED_CODES else to_storage_error(error, where)
 
 
 @contextmanager
-def translating(where: Path) -> Iterator[None]:
+def storage_errors(where: Path) -> Iterator[None]:
     """Raise any OSError in the block as a StorageError."""
     try:
         yield
     except OSError as error:
-        raise translated(error, where) from error
+        raise to_storage_error(error, where) from error
 
 
-def memory_gone(where: Path) -> StorageError:
+def out_of_memory(where: Path) -> StorageError:
     """Return the out-of-memory error, with advice."""
     return StorageError(
         "no memory is left",

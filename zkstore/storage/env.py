@@ -28,11 +28,11 @@ from zkstore.storage.durable_files import (
     FULL_CODES,
     disk_full,
     make_directory,
-    memory_gone,
+    out_of_memory,
+    storage_errors,
     sync_directory,
-    translating,
 )
-from zkstore.storage.durable_files import translated as system_error
+from zkstore.storage.durable_files import to_storage_error as system_error
 from zkstore.storage.lmdb_file import structure
 
 MAP_BYTES: Final = 256 << 20
@@ -86,10 +86,10 @@ class Environment:
         self._write_lock = Lock()
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
-        with translating(file):
+        with storage_errors(file):
             is_new = not file.exists()
-        lmdb_version.refuse_missing()
-        lmdb_version.refuse_foreign(file)
+        lmdb_version.check_library()
+        lmdb_version.check_file_format(file)
         if not read_only:
             make_directory(path)
         if checks_pages and not is_new:
@@ -111,7 +111,7 @@ class Environment:
                 # Keep meminit on. Without it, pages would contain old memory of this process, including passwords.
             )
         except lmdb.Error as error:
-            raise translated(error, path) from error
+            raise from_lmdb_error(error, path) from error
         try:
             self._page_bytes = int(self._env.stat()["psize"])
             if not checks_pages:
@@ -124,7 +124,7 @@ class Environment:
             self._views = _ReadViews(lambda: self._env.begin()) if shared else None
         except lmdb.Error as error:
             self.close()
-            raise translated(error, path) from error
+            raise from_lmdb_error(error, path) from error
         except OSError as error:
             self.close()
             raise system_error(error, file) from error
@@ -160,7 +160,7 @@ class Environment:
                 except lmdb.MapFullError:
                     self.grow()
                 except lmdb.Error as error:
-                    raise translated(error, self.path) from error
+                    raise from_lmdb_error(error, self.path) from error
 
     def disable_writes(self) -> None:
         """Reject all further writes, because the state on disk is unknown."""
@@ -177,7 +177,7 @@ class Environment:
             failpoints.hit("environment.begin", lmdb_error)
             return self._env.begin(write=True)
         except lmdb.Error as error:
-            raise translated(error, self.path) from error
+            raise from_lmdb_error(error, self.path) from error
 
     @contextmanager
     def view(self) -> Iterator[Any]:
@@ -186,7 +186,7 @@ class Environment:
             with self._env.begin() if self._views is None else self._views.newest() as view:
                 yield view
         except lmdb.Error as error:
-            raise translated(error, self.path) from error
+            raise from_lmdb_error(error, self.path) from error
 
     def grow(self) -> None:
         """Double the map. No batch may be open."""
@@ -195,7 +195,7 @@ class Environment:
                 failpoints.hit("environment.grow", lmdb_error)
                 self._env.set_mapsize(self.map_bytes * 2)
         except lmdb.Error as error:
-            raise translated(error, self.path) from error
+            raise from_lmdb_error(error, self.path) from error
 
     def _readers_excluded(self) -> AbstractContextManager[None]:
         """Return a context manager that closes all views and keeps readers out."""
@@ -213,18 +213,18 @@ class Environment:
         pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return pages * int(stat["psize"])
 
-    def sync(self, urgency: large_files.Haste) -> None:
+    def sync(self, urgency: large_files.Urgency) -> None:
         """Fsync everything that was written. Raises DiskFullError, GivenUpError and StorageError."""
         file = self.path / "data.mdb"
-        with translating(file):
+        with storage_errors(file):
             large_files.sync(self._descriptor, file, urgency)
 
     def begin_sync(self) -> None:
         """Start the writeback of committed pages, without waiting for it. Raises DiskFullError and StorageError."""
-        with translating(self.path / "data.mdb"):
+        with storage_errors(self.path / "data.mdb"):
             system.begin_writeback(self._descriptor)
 
-    def copy_to(self, file: Path, urgency: large_files.Haste) -> int:
+    def copy_to(self, file: Path, urgency: large_files.Urgency) -> int:
         """Write and sync a compacted copy of the environment, and return its CRC-32.
 
         Other threads keep running, and the writes are paced until `urgency` is set; see `paced_io`. Raises
@@ -251,7 +251,7 @@ class Environment:
             os.close(source)
             sender.join()
         if failures:
-            raise translated(failures[0], file)
+            raise from_lmdb_error(failures[0], file)
         return checksum
 
     def _open_databases(self, names: tuple[bytes, ...], read_only: bool) -> dict[bytes, Any]:
@@ -283,7 +283,7 @@ class Environment:
         file_bytes, needed = file.stat().st_size, self._needed_bytes()
         if file_bytes < needed:
             try:
-                probe.refuse_fatal(self.path)
+                probe.check_in_subprocess(self.path)
             except DamageError as error:
                 message = f"the file has {file_bytes} bytes where {needed} were written"
                 raise DamageError(message, where=file) from error
@@ -307,7 +307,7 @@ def _create(file: Path, databases: tuple[bytes, ...], map_bytes: int) -> None:
     could never open again. Raises lmdb.Error and StorageError.
     """
     temporary = file.with_name(f".{file.name}.draft")
-    with translating(file):
+    with storage_errors(file):
         temporary.unlink(missing_ok=True)
         env = lmdb_version.open_environment(
             str(temporary), subdir=False, lock=False, mode=0o600, map_size=map_bytes, max_dbs=len(databases)
@@ -328,7 +328,7 @@ def lmdb_error(code: int) -> lmdb.Error:
     return kind(f"mdb_env: {os.strerror(code)}")
 
 
-def translated(error: lmdb.Error, where: Path) -> StorageError:
+def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:
     """Return the StorageError that corresponds to an LMDB error."""
     text = str(error)
     if isinstance(error, lmdb.DiskError) or any(os.strerror(code) in text for code in FULL_CODES):
@@ -336,7 +336,7 @@ def translated(error: lmdb.Error, where: Path) -> StorageError:
     if os.strerror(errno.EIO) in text and shutil.disk_usage(where).free < _NEARLY_FULL_BYTES:
         return disk_full(where)  # LMDB reports a short write as EIO.
     if isinstance(error, lmdb.MemoryError):
-        return memory_gone(where)
+        return out_of_memory(where)
     if isinstance(error, _DAMAGE):
         return DamageError(f"not a readable LMDB environment ({text})", where=where)
     return StorageError(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")

@@ -18,14 +18,14 @@ class Epochs(NamedTuple):
     current: int
 
 
-class LogFacts(NamedTuple):
+class LogMetadata(NamedTuple):
     """The metadata that is carried over from a damaged log."""
 
     epochs: Epochs
     ensemble_id: bytes | None
 
 
-class ForgottenNote(NamedTuple):
+class ErasureRecord(NamedTuple):
     """Records that `forget` erased the old versions of a znode, or of its whole subtree.
 
     Attributes:
@@ -43,7 +43,7 @@ class ForgottenNote(NamedTuple):
     versions: int
 
 
-class LastOrder(NamedTuple):
+class LastForgetRequest(NamedTuple):
     """A completed forget request (`model.forget_orders`): the zxid of its txn, its name, and its report."""
 
     zxid: int
@@ -51,7 +51,7 @@ class LastOrder(NamedTuple):
     report: bytes
 
 
-def read_facts(path: Path) -> LogFacts:
+def read_log_metadata(path: Path) -> LogMetadata:
     """Read the metadata of a log that may be damaged. Raises StorageError if it is unreadable."""
     env = Environment(path, (b"segments", b"meta"), shared=True, read_only=True)
     try:
@@ -60,7 +60,7 @@ def read_facts(path: Path) -> LogFacts:
         with env.view() as view:
             meta = env.databases[b"meta"]
             epochs, ensemble_id = (view.get(name, db=meta) for name in (b"epochs", b"ensemble_id"))
-        return LogFacts(
+        return LogMetadata(
             Epochs(*(msgpack.unpackb(epochs) if epochs else (0, 0))),
             msgpack.unpackb(ensemble_id) if ensemble_id else None,
         )

@@ -23,18 +23,18 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model import forget_orders
 from zkstore.model import record as records_
 from zkstore.model.apply import apply_segment
-from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetOrder
-from zkstore.model.forgetting import SCRATCH_BYTES, PastVersions, Wanted
+from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetRequest
+from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget, SupersededVersions
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, DELETE, ERROR, MULTI, Change, CreateTxn, DeleteTxn, ErrorTxn, MultiTxn, Txn
 from zkstore.storage import image, rechaining, snapshots
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import sync_directory, sync_file, translating
-from zkstore.storage.facts import ForgottenNote, LastOrder
+from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
+from zkstore.storage.facts import ErasureRecord, LastForgetRequest
 from zkstore.storage.log import Log
-from zkstore.storage.rechaining import Rechaining, Renewed
-from zkstore.storage.renewal import DRAFT, renew_image
+from zkstore.storage.rechaining import Rechainer, RewrittenRange
+from zkstore.storage.renewal import REWRITE_TEMP_NAME, rewrite_image
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
@@ -46,7 +46,7 @@ _SPLIT_PATH_BYTES_MIN: Final = 16
 _SLICE_ZNODES: Final = 500
 
 
-class Forgotten(NamedTuple):
+class ForgetResult(NamedTuple):
     """The result of `forget`.
 
     Attributes:
@@ -67,8 +67,8 @@ class Forgotten(NamedTuple):
 
 
 def forget(
-    store: Store, order: ForgetOrder, past_zxid: int = 0, *, may_go_on: Callable[[], bool] = lambda: True
-) -> Forgotten | None:
+    store: Store, order: ForgetRequest, past_zxid: int = 0, *, may_go_on: Callable[[], bool] = lambda: True
+) -> ForgetResult | None:
     """Erase the requested versions from a store. Appends may continue, but checkpoints and snapshots must not run.
 
     Returns None and changes nothing if the checkpoint is too old for the request's zxid or for `past_zxid`. In that
@@ -79,21 +79,21 @@ def forget(
     mark = store.checkpoint.mark()
     if mark is None:
         raise StorageError("there is no checkpoint to start from", where=directory.tree)
-    shutil.rmtree(directory.snapshots / DRAFT, ignore_errors=True)
+    shutil.rmtree(directory.snapshots / REWRITE_TEMP_NAME, ignore_errors=True)
     as_of_zxid = order.zxid or _known_committed(log, mark.zxid)
     joint = _find_joint(log, as_of_zxid)
     if joint is None or joint.zxid > mark.zxid or as_of_zxid < past_zxid:
         return None
-    versions = PastVersions(order.wanted, as_of_zxid)
+    versions = SupersededVersions(order.wanted, as_of_zxid)
     for path, record in _znodes_before_log(store, order.wanted):
         versions.begin_with(path, record)
-    rechaining.follow(versions, log.read(log.start.zxid))
+    rechaining.collect_versions(versions, log.read(log.start.zxid))
     go_on = _CancelCheck(may_go_on, directory.root)
     _rewrite_checkpoint(directory, go_on)
     store.take_snapshot()  # This ensures that there is a fallback for the checkpoint at all times.
     _rewrite_log(log, versions, joint, order, go_on)
     damaged = _rewrite_snapshots(store, versions, go_on)
-    return Forgotten(
+    return ForgetResult(
         versions.as_of_zxid,
         versions.count or _erased_earlier(log, order),
         versions.ever_existed,
@@ -123,7 +123,7 @@ def _find_joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
     return None
 
 
-def _erased_earlier(log: Log, order: ForgetOrder) -> int:
+def _erased_earlier(log: Log, order: ForgetRequest) -> int:
     """Return how many versions earlier runs of the same request have erased."""
     if not order.zxid:
         return 0
@@ -144,14 +144,14 @@ class _CancelCheck:
             )
 
 
-def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrder) -> Forgotten:
+def forget_offline(directory: Path, log_directory: Path | None, order: ForgetRequest) -> ForgetResult:
     """Like `forget`, for a data directory that no server is using. Raises StorageError.
 
     For a standalone server, this writes the request into the tree, as a client would. An ensemble member cannot write
     on its own, so the versions must have been replaced a while before it stopped.
     """
     store = Store.open(directory, log_directory=log_directory)
-    note: CleanNote | None = None
+    note: ShutdownMarker | None = None
     try:
         was_clean = store.directory.clean.exists()
         is_member = store.log.ensemble_id is not None
@@ -164,7 +164,7 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
         if tree.dirty_count or store.checkpoint.mark() is None:
             _write_checkpoint(store, tree)
         if was_clean or not is_member:
-            note = CleanNote(tree.zxid, tree.digest, order.time_ms)
+            note = ShutdownMarker(tree.zxid, tree.digest, order.time_ms)
         done = forget(store, order, _last_change(store.log, order.wanted))
         if done is None:
             raise StorageError(
@@ -173,13 +173,13 @@ def forget_offline(directory: Path, log_directory: Path | None, order: ForgetOrd
                 advice="Start it, and name it by HOST:PORT",
             )
         if not is_member:
-            store.log.set_last_forget_request(LastOrder(order_zxid, name, b""))
+            store.log.set_last_forget_request(LastForgetRequest(order_zxid, name, b""))
         return done
     finally:
         store.close(note)
 
 
-def _znodes_before_log(store: Store, wanted: Wanted) -> Iterator[tuple[bytes, bytes]]:
+def _znodes_before_log(store: Store, wanted: ForgetTarget) -> Iterator[tuple[bytes, bytes]]:
     """Yield the matching znodes of the oldest intact snapshot that are unchanged since the start of the log."""
     start_zxid = store.log.start.zxid
     if not start_zxid:
@@ -197,14 +197,14 @@ def _znodes_before_log(store: Store, wanted: Wanted) -> Iterator[tuple[bytes, by
             return
 
 
-def _last_change(log: Log, wanted: Wanted) -> int:
-    return rechaining.follow(PastVersions(wanted, log.end.zxid), log.read(log.start.zxid)).last_zxid
+def _last_change(log: Log, wanted: ForgetTarget) -> int:
+    return rechaining.collect_versions(SupersededVersions(wanted, log.end.zxid), log.read(log.start.zxid)).last_zxid
 
 
 def _rewrite_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> None:
-    draft = directory.tree / DRAFT
-    renew_image(directory.tree, draft, None, lambda _, record: record, go_on)
-    with translating(directory.tree):
+    draft = directory.tree / REWRITE_TEMP_NAME
+    rewrite_image(directory.tree, draft, None, lambda _, record: record, go_on)
+    with storage_errors(directory.tree):
         sync_file(draft / "data.mdb")
         (draft / "data.mdb").rename(directory.tree / "data.mdb")
         sync_directory(directory.tree)
@@ -212,9 +212,9 @@ def _rewrite_checkpoint(directory: DataDirectory, go_on: Callable[[], None]) -> 
 
 
 def _rewrite_log(
-    log: Log, versions: PastVersions, joint: SegmentEnd, order: ForgetOrder, go_on: Callable[[], None]
+    log: Log, versions: SupersededVersions, joint: SegmentEnd, order: ForgetRequest, go_on: Callable[[], None]
 ) -> None:
-    change = Rechaining(versions, joint)
+    change = Rechainer(versions, joint)
 
     def changed(segment: Segment) -> Segment:
         go_on()
@@ -227,10 +227,10 @@ def _rewrite_log(
             after, before = change.rewritten
             if log.rewritten is not None:
                 after, before = min(after, log.rewritten.after_zxid), max(before, log.rewritten.before_zxid)
-            found[b"renewed"] = Renewed(after, before)
+            found[b"renewed"] = RewrittenRange(after, before)
         if versions.count:
             path = order.wanted.path.decode("utf-8", "replace")
-            note = ForgottenNote(
+            note = ErasureRecord(
                 order.time_ms, order.who, path, order.wanted.with_subtree, versions.as_of_zxid, versions.count
             )
             found[b"forgotten"] = [*log.forgotten, note][-_RECORDS_MAX:]
@@ -239,16 +239,16 @@ def _rewrite_log(
     log.rewrite(changed, facts)
 
 
-def _rewrite_snapshots(store: Store, versions: PastVersions, go_on: Callable[[], None]) -> list[str]:
+def _rewrite_snapshots(store: Store, versions: SupersededVersions, go_on: Callable[[], None]) -> list[str]:
     """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
-    draft, renewed = store.snapshots.path / DRAFT, store.log.rewritten
+    draft, renewed = store.snapshots.path / REWRITE_TEMP_NAME, store.log.rewritten
     for snapshot in store.snapshots.all():
         is_renewed = renewed is not None and renewed.contains(snapshot.zxid)
         try:
             snapshots.check(snapshot)
             crc = store.log.crc_at(snapshot.zxid) if is_renewed else None
-            renew_image(snapshot.path, draft, crc, versions.forget_record, go_on)
+            rewrite_image(snapshot.path, draft, crc, versions.forget_record, go_on)
         except DamageError:
             damaged.append(str(snapshot.path))
             continue
@@ -287,7 +287,7 @@ def _mentions(file: Path, path: bytes) -> bool:
 # --- writing to a stopped standalone server -------------------------------------------------------
 
 
-def _write_request(store: Store, tree: Tree, order: ForgetOrder) -> str:
+def _write_request(store: Store, tree: Tree, order: ForgetRequest) -> str:
     """Log the request, together with its scratch znode of random data, and one more txn. Return its name."""
     name, time_ms = secrets.token_hex(8), order.time_ms
 

@@ -18,7 +18,7 @@ from typing import Final
 
 from zkstore.storage import directory_moves
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import bytes_below, make_directory, sync_directory, translated
+from zkstore.storage.durable_files import disk_usage_bytes, make_directory, sync_directory, to_storage_error
 from zkstore.storage.lock import DirectoryLock
 
 _PAST: Final = "past-"
@@ -33,9 +33,9 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
     partial copy and raises StorageError.
     """
     target = _new_archive_path(directory, _PAST)
-    free_bytes = bytes_max - bytes_below(directory.log) - bytes_below(directory.snapshots)
+    free_bytes = bytes_max - disk_usage_bytes(directory.log) - disk_usage_bytes(directory.snapshots)
     for earlier in reversed(copies(directory)):
-        free_bytes -= bytes_below(earlier)
+        free_bytes -= disk_usage_bytes(earlier)
         if free_bytes < 0:
             shutil.rmtree(earlier, ignore_errors=True)
     try:
@@ -47,7 +47,7 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
         sync_directory(target)
     except (OSError, shutil.Error) as error:
         shutil.rmtree(target, ignore_errors=True)
-        raise translated(error if isinstance(error, OSError) else OSError(str(error)), target) from error
+        raise to_storage_error(error if isinstance(error, OSError) else OSError(str(error)), target) from error
     return target
 
 
@@ -75,7 +75,7 @@ def move(directory: DataDirectory) -> Path | None:
                 directory_moves.move(directory.root / name, target / name)
         sync_directory(directory.root)
     except OSError as error:
-        raise translated(error, target) from error
+        raise to_storage_error(error, target) from error
     finally:
         for lock in locks:
             lock.release()

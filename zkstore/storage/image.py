@@ -30,7 +30,7 @@ import msgpack
 from zkstore.errors import DamageError
 from zkstore.model.record import OVERFLOWED_END, counter_has_overflowed
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.storage.directory import refuse_unknown
+from zkstore.storage.directory import check_format_version
 from zkstore.storage.env import Environment
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.leaves import Columns
@@ -49,7 +49,7 @@ Progress = Callable[[str], None]
 """A callback that receives frequent progress reports. It decides how many of them to show."""
 
 
-class Mark(NamedTuple):
+class ImageMark(NamedTuple):
     """Identifies the state that a tree image holds.
 
     Attributes:
@@ -65,7 +65,7 @@ class Mark(NamedTuple):
     restarts_log: bool = False
 
 
-class Counts(NamedTuple):
+class TreeCounts(NamedTuple):
     """The size of a tree image, stored so that a reader need not count.
 
     Attributes:
@@ -103,7 +103,7 @@ def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, byt
 
 
 def write_mark(
-    env: Environment, batch: Any, mark: Mark, sessions: dict[int, SessionRecord], counts: Counts | None = None
+    env: Environment, batch: Any, mark: ImageMark, sessions: dict[int, SessionRecord], counts: TreeCounts | None = None
 ) -> None:
     """Write the image's mark and sessions, and its counts if they are known."""
     meta = env.databases[b"meta"]
@@ -136,7 +136,7 @@ def has_overflowed(env: Environment) -> bool:
         return _has_overflowed(env, view)
 
 
-def read_mark(env: Environment) -> Mark | None:
+def read_mark(env: Environment) -> ImageMark | None:
     """Return the image's mark, or None if the image is unfinished. Raises FormatTooNewError and DamageError."""
     if env.is_blank:
         return None
@@ -145,12 +145,12 @@ def read_mark(env: Environment) -> Mark | None:
     return None if content is None else decode_mark(content, env.path)
 
 
-def decode_mark(content: bytes, where: Path) -> Mark:
+def decode_mark(content: bytes, where: Path) -> ImageMark:
     """Decode the row "mark". Raises FormatTooNewError and DamageError."""
     try:
         fields = msgpack.unpackb(content)
-        refuse_unknown(fields.pop("format_version"), FORMAT_VERSION, where)
-        return Mark(**fields)
+        check_format_version(fields.pop("format_version"), FORMAT_VERSION, where)
+        return ImageMark(**fields)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise DamageError(f"the image's mark cannot be read ({error})", where=where) from error
 
@@ -161,11 +161,11 @@ def format_of(content: bytes) -> int:
     return version
 
 
-def decode_counts(content: bytes | None, mark: Mark) -> Counts | None:
+def decode_counts(content: bytes | None, mark: ImageMark) -> TreeCounts | None:
     """Decode the row "counts". Return None if it is missing, or stale because an older zkstore wrote the mark."""
     try:
         fields = {} if content is None else msgpack.unpackb(content)
-        return Counts(**fields) if fields.pop("zxid") == mark.zxid else None
+        return TreeCounts(**fields) if fields.pop("zxid") == mark.zxid else None
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
 
@@ -187,13 +187,13 @@ def long_key(path: bytes) -> bytes | None:
     return sha256(path).digest() if len(path) > _KEY_BYTES_MAX else None
 
 
-def load(path: Path, progress: Progress | None = None) -> tuple[Tree, Mark] | None:
+def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark] | None:
     """Load the tree from an image and verify its digest. Return None if the image is unfinished.
 
     This reads the file without LMDB and checks all its pages, including the free list, so that LMDB can safely open it
     afterwards. Raises FormatTooNewError and DamageError.
     """
-    with structure.opened(path / "data.mdb") as file, collector_paused():
+    with structure.opened(path / "data.mdb") as file, gc_paused():
         if not file.tables:
             file.finish()
             return None
@@ -246,7 +246,7 @@ def sessions(env: Environment) -> dict[int, SessionRecord]:
 
 
 @contextmanager
-def collector_paused() -> Iterator[None]:
+def gc_paused() -> Iterator[None]:
     """Pause Python's garbage collector while a tree is built.
 
     It would otherwise traverse the growing tree again and again without finding any garbage.

@@ -40,7 +40,7 @@ from zkstore import failpoints, system
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.storage import envelope
-from zkstore.storage.durable_files import replace_file, translating, unreadable
+from zkstore.storage.durable_files import replace_file, storage_errors, unreadable
 from zkstore.storage.journal_key import KEY_BYTES, Generation
 from zkstore.wire import segment as segments_
 from zkstore.wire.segment import Segment
@@ -77,7 +77,7 @@ class Journal:
         self.path = path
         if not path.exists() or path.stat().st_size <= _PAGE_BYTES:  # The file was emptied after a stop.
             replace_file(path, _blank())
-        with translating(path):
+        with storage_errors(path):
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
             self._length = os.fstat(self._descriptor).st_size
         self._direct = system.open_direct(path)

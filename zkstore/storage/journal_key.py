@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 from zkstore import failpoints, system
 from zkstore.checksum import crc32
 from zkstore.errors import DamageError, StorageError
-from zkstore.storage.durable_files import replace_file, translated, unreadable
+from zkstore.storage.durable_files import replace_file, to_storage_error, unreadable
 
 KEY_BYTES: Final = 16
 
@@ -113,7 +113,7 @@ class GenerationFile:
             system.sync_data(self._descriptor)
             failpoints.hit("log.generation.after_sync")
         except OSError as error:
-            raise translated(error, self.path) from error
+            raise to_storage_error(error, self.path) from error
         self.current = following
 
     def close(self) -> None:

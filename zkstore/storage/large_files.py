@@ -17,14 +17,14 @@ from typing import Final
 from zkstore import system
 from zkstore.checksum import crc32
 from zkstore.errors import GivenUpError
-from zkstore.storage.durable_files import private
+from zkstore.storage.durable_files import owner_only_opener
 
 _CHUNK_BYTES_MIN: Final = 1 << 20
 _CHUNKS_MAX: Final = 512
 """The most chunks per file. A larger file gets larger chunks, so that it still finishes in about twenty seconds."""
 
 
-class Haste(Event):
+class Urgency(Event):
     """An event that turns pacing off. It is set while a caller waits for the file.
 
     `until_s` is the deadline, by `time.perf_counter`, at which the work is abandoned.
@@ -33,14 +33,14 @@ class Haste(Event):
     until_s = math.inf
 
 
-def write(source: int, file: Path, size_bytes: int, urgency: Haste) -> int:
+def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:
     """Copy about `size_bytes` from the descriptor `source` into a new file, fsync it, and return its CRC-32.
 
     The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.
     """
     chunk_bytes = _chunk_bytes(size_bytes)
     checksum = 0
-    with open(file, "xb", buffering=0, opener=private) as target:
+    with open(file, "xb", buffering=0, opener=owner_only_opener) as target:
         while chunk := _read(source, chunk_bytes):
             checksum = crc32(chunk, checksum)
             began_s = time.perf_counter()
@@ -58,7 +58,7 @@ def write(source: int, file: Path, size_bytes: int, urgency: Haste) -> int:
     return checksum
 
 
-def sync(descriptor: int, file: Path, urgency: Haste) -> None:
+def sync(descriptor: int, file: Path, urgency: Urgency) -> None:
     """Flush `file`, which is open at `descriptor`, in chunks, and then fsync it.
 
     The pauses stop once `urgency` is set. Raises OSError, and GivenUpError after the deadline.

@@ -14,8 +14,8 @@ import lmdb
 from zkstore.errors import FormatTooNewError
 from zkstore.storage import lmdb_version
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, sync_file, translating
-from zkstore.storage.env import translated
+from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, sync_file
+from zkstore.storage.env import from_lmdb_error
 from zkstore.storage.snapshots import Snapshots, file_checksum
 
 _TEMP_NAME: Final = ".converted"
@@ -32,7 +32,7 @@ def convert(directory: DataDirectory) -> None:
         if _is_foreign(file := place / "data.mdb"):
             temporary = place / _TEMP_NAME
             _copy(file, temporary)
-            with translating(file):
+            with storage_errors(file):
                 temporary.rename(file)
                 sync_directory(place)
     snapshots = Snapshots(directory.snapshots)
@@ -42,7 +42,7 @@ def convert(directory: DataDirectory) -> None:
             shutil.rmtree(temporary, ignore_errors=True)
             make_directory(temporary)
             _copy(file, temporary / "data.mdb")
-            with translating(path):
+            with storage_errors(path):
                 replace_file(temporary / "checksum", b"%08x\n" % file_checksum(temporary / "data.mdb"))
                 snapshots.remove(zxid)
                 temporary.rename(path)
@@ -51,7 +51,7 @@ def convert(directory: DataDirectory) -> None:
 
 def _is_foreign(file: Path) -> bool:
     try:
-        lmdb_version.refuse_foreign(file)
+        lmdb_version.check_file_format(file)
     except FormatTooNewError:
         return True
     return False
@@ -59,13 +59,13 @@ def _is_foreign(file: Path) -> bool:
 
 def _copy(source: Path, target: Path) -> None:
     """Copy all databases row by row. Raises the same as `convert`."""
-    with translating(target):
+    with storage_errors(target):
         target.unlink(missing_ok=True)
         map_bytes = 2 * source.stat().st_size + (64 << 20)
     try:
         old = lmdb.open(str(source), subdir=False, readonly=True, lock=False, max_dbs=_DATABASES_MAX)
     except lmdb.Error:
-        lmdb_version.refuse_foreign(source)
+        lmdb_version.check_file_format(source)
         raise
     try:
         new = lmdb_version.open_environment(
@@ -78,9 +78,9 @@ def _copy(source: Path, target: Path) -> None:
                     batch.cursor(db=new.open_db(name, txn=batch)).putmulti(rows, append=True)
         finally:
             new.close()
-        with translating(target):
+        with storage_errors(target):
             sync_file(target)
     except lmdb.Error as error:
-        raise translated(error, target) from error
+        raise from_lmdb_error(error, target) from error
     finally:
         old.close()

@@ -42,12 +42,12 @@ def open_environment(path: str, **settings: Any) -> Any:
     return lmdb.open(os.fsencode(path), **settings, **_choice())
 
 
-def refuse_missing() -> None:
+def check_library() -> None:
     """Raise StorageError if the installed lmdb package cannot write zkstore's format."""
     _choice()
 
 
-def refuse_foreign(file: Path) -> None:
+def check_file_format(file: Path) -> None:
     """Raise FormatTooNewError if this file was written by another version of LMDB or on another kind of machine.
 
     Both meta pages must agree on that, because a single one may just be corrupt. A missing or unreadable file raises

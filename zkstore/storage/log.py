@@ -27,14 +27,14 @@ from zkstore import failpoints
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
 from zkstore.storage import envelope, journal, journal_key, segment_chain
-from zkstore.storage.directory import refuse_unknown
-from zkstore.storage.durable_files import make_directory, translated, translating
+from zkstore.storage.directory import check_format_version
+from zkstore.storage.durable_files import make_directory, storage_errors, to_storage_error
 from zkstore.storage.env import MAP_BYTES, lmdb_error
-from zkstore.storage.facts import Epochs, ForgottenNote, LastOrder
+from zkstore.storage.facts import Epochs, ErasureRecord, LastForgetRequest
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_key import GenerationFile
-from zkstore.storage.rechaining import Renewed
-from zkstore.storage.renewal import DRAFT, LogDraft, LogEnvironment
+from zkstore.storage.rechaining import RewrittenRange
+from zkstore.storage.renewal import REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.wire.messages import ENROLLED, FRESH
@@ -90,11 +90,11 @@ class Log:
             raise DamageError("there is nothing in this log", where=self.path, advice=ADVICE)
         format_version = self._get(b"format_version")
         if format_version is not None:
-            refuse_unknown(format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
+            check_format_version(format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
         self._table = SegmentTable(self._env, self.path)
         self.start = self.stored_start()
         renewed = self._get(b"renewed")
-        self.rewritten = None if renewed is None else Renewed(*renewed)
+        self.rewritten = None if renewed is None else RewrittenRange(*renewed)
         self.unflushed: list[Segment] = []
         self.end = self._table.end
         self.unflushed = [] if format_version is None else self._read_unflushed()
@@ -103,7 +103,7 @@ class Log:
         if read_only:
             return
         failpoints.hit("log.open.found")
-        shutil.rmtree(self.path / DRAFT, ignore_errors=True)
+        shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
         self._journal = Journal(self.path / "journal")
         if format_version is None:
             new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
@@ -264,7 +264,7 @@ class Log:
         before. The rewrite needs as much free space as the log uses. Other threads may append concurrently, but must
         not purge. Raises DamageError, DiskFullError and StorageError.
         """
-        draft = LogDraft(self.path / DRAFT, self._table, self.start, change)
+        draft = LogRewriter(self.path / REWRITE_TEMP_NAME, self._table, self.start, change)
         try:
             while draft.catch_up() > SLICE_BYTES:
                 pass
@@ -276,12 +276,12 @@ class Log:
                     draft.finish(self._env, changed)
                     draft.close()
                     self._env.swap_file(draft.file)
-                self.rewritten = Renewed(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
-                with translating(self._writable_journal.path):
+                self.rewritten = RewrittenRange(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
+                with storage_errors(self._writable_journal.path):
                     self._writable_journal.wipe()
         finally:
             draft.close()
-            shutil.rmtree(self.path / DRAFT, ignore_errors=True)
+            shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
 
     def used_bytes(self) -> int:
         """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
@@ -346,7 +346,7 @@ class Log:
 
         Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
         """
-        epoch, renewed = epoch_of(first_zxid), Renewed(0, first_zxid)
+        epoch, renewed = epoch_of(first_zxid), RewrittenRange(0, first_zxid)
         facts = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
         self._put({**facts, b"renewed": renewed})
         self.rewritten = renewed
@@ -381,16 +381,16 @@ class Log:
             self._put({b"history_bytes_max": history_bytes_max})
 
     @property
-    def forgotten(self) -> list[ForgottenNote]:
+    def forgotten(self) -> list[ErasureRecord]:
         """The records of what `forget` has erased, oldest first."""
-        return [ForgottenNote(*fields) for fields in self._get(b"forgotten") or ()]
+        return [ErasureRecord(*fields) for fields in self._get(b"forgotten") or ()]
 
     @property
-    def last_forget_request(self) -> LastOrder:
+    def last_forget_request(self) -> LastForgetRequest:
         """The newest forget request that this server has completed."""
-        return LastOrder(*self._get(b"last_order") or (0, "", b""))
+        return LastForgetRequest(*self._get(b"last_order") or (0, "", b""))
 
-    def set_last_forget_request(self, order: LastOrder) -> None:
+    def set_last_forget_request(self, order: LastForgetRequest) -> None:
         """Record that this forget request, and all earlier ones, are complete."""
         self._put({b"last_order": order})
 
@@ -438,7 +438,7 @@ class Log:
             journal_.write(key, b"".join([envelope.wrap(segment, key) for segment in segments]))
         except OSError as error:
             failpoints.hit("log.append.after_failure")
-            failure = translated(error, journal_.path)
+            failure = to_storage_error(error, journal_.path)
             if not isinstance(failure, DiskFullError):
                 self._env.disable_writes()
             elif journal_.is_in_doubt:
@@ -479,7 +479,7 @@ class Log:
             self._flush()
             try:
                 # Update the journal first: if it is one generation ahead, recovery knows that the table is complete.
-                with translating(journal_.path):
+                with storage_errors(journal_.path):
                     journal_.begin(self._generation.current.number + 1)
                 self._generation.replace(is_closed=is_closing)
             except DiskFullError:

@@ -42,7 +42,7 @@ except lmdb.Error:
 """
 
 
-def refuse_fatal(path: Path) -> None:
+def check_in_subprocess(path: Path) -> None:
     """Raise DamageError if walking the LMDB environment at `path` repeatedly crashes a child process."""
     if not (path / "data.mdb").exists() or not sys.executable:
         return

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.storage import directory_moves, probe
-from zkstore.storage.directory import ASIDE_PREFIX, DataDirectory
-from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, translated
-from zkstore.storage.facts import Epochs, read_facts
+from zkstore.storage.directory import QUARANTINE_PREFIX, DataDirectory
+from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
+from zkstore.storage.facts import Epochs, read_log_metadata
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.wire.messages import LOST
@@ -30,18 +30,18 @@ _UNFINISHED: Final = "unfinished"
 _WHY: Final = "why"
 
 
-class Aside(NamedTuple):
+class QuarantinePaths(NamedTuple):
     """The location of quarantined data. `log` differs from `path` if there is a separate log directory."""
 
     path: Path
     log: Path
 
 
-def begin(directory: DataDirectory, damage: DamageError) -> Aside:
+def begin(directory: DataDirectory, damage: DamageError) -> QuarantinePaths:
     """Move all data into quarantine. The store must be closed. Raises StorageError."""
     where = str(damage.where or directory.root)
     what = next((part for part in ("log", "snapshots", "tree", "format", "clean") if f"/{part}" in where), "data")
-    name = f"{ASIDE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{what}"
+    name = f"{QUARANTINE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{what}"
     path = directory.root / name
     with _locked(directory):
         make_directory(path)
@@ -50,26 +50,26 @@ def begin(directory: DataDirectory, damage: DamageError) -> Aside:
         return _move(directory, path)
 
 
-def unfinished(directory: DataDirectory) -> Aside | None:
+def resume(directory: DataDirectory) -> QuarantinePaths | None:
     """Resume a quarantine that a crash interrupted before `finish`. Return None if there is none."""
     if not directory.root.exists():
         return None
-    asides = sorted(path.parent for path in directory.root.glob(f"{ASIDE_PREFIX}*/{_UNFINISHED}"))
+    asides = sorted(path.parent for path in directory.root.glob(f"{QUARANTINE_PREFIX}*/{_UNFINISHED}"))
     if not asides:
         return None
     with _locked(directory):
         return _move(directory, asides[-1])
 
 
-def finish(aside: Aside, log: Log) -> None:
+def finish(aside: QuarantinePaths, log: Log) -> None:
     """Record in the new log that this server has lost its data. Raises StorageError.
 
     The accepted epoch and the ensemble id are carried over from the old log, if they are still readable.
     """
     accepted, ensemble_id = 0, None
     with suppress(StorageError):
-        probe.refuse_fatal(aside.log / "log")
-        facts = read_facts(aside.log / "log")
+        probe.check_in_subprocess(aside.log / "log")
+        facts = read_log_metadata(aside.log / "log")
         accepted, ensemble_id = facts.epochs.accepted, facts.ensemble_id
     log.set_epochs(Epochs(accepted, 0))
     if ensemble_id is not None:
@@ -79,7 +79,7 @@ def finish(aside: Aside, log: Log) -> None:
         (aside.path / _UNFINISHED).unlink()
         sync_directory(aside.path)
     except OSError as error:
-        raise translated(error, aside.path) from error
+        raise to_storage_error(error, aside.path) from error
 
 
 @contextmanager
@@ -95,7 +95,7 @@ def _locked(directory: DataDirectory) -> Iterator[None]:
             lock.release()
 
 
-def _move(directory: DataDirectory, path: Path) -> Aside:
+def _move(directory: DataDirectory, path: Path) -> QuarantinePaths:
     log_path = directory.log_root / path.name
     make_directory(log_path)
     try:
@@ -105,8 +105,8 @@ def _move(directory: DataDirectory, path: Path) -> Aside:
         for changed in {path, log_path, *directory.roots}:
             sync_directory(changed)
     except OSError as error:
-        raise translated(error, path) from error
-    return Aside(path, log_path)
+        raise to_storage_error(error, path) from error
+    return QuarantinePaths(path, log_path)
 
 
 def _move_one(source: Path, target: Path) -> None:

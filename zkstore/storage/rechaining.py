@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from zkstore.errors import StorageError
-from zkstore.model.forgetting import PastVersions
+from zkstore.model.forgetting import SupersededVersions
 from zkstore.model.origins import AS_BEFORE, Origin, OriginNote
 from zkstore.model.tree import Tree
 from zkstore.storage.segment_chain import SegmentEnd
@@ -35,7 +35,7 @@ _FAKE_SESSION_BASE: Final = 1 << 62
 _NOTE_ORIGIN: Final = Origin("", (("zkstore", "no session: this number keeps the log's CRC as it was"),))
 
 
-class Renewed(NamedTuple):
+class RewrittenRange(NamedTuple):
     """The open range of zxids in which segments have been rewritten, and so have new CRCs."""
 
     after_zxid: int
@@ -46,7 +46,7 @@ class Renewed(NamedTuple):
         return self.after_zxid < zxid < self.before_zxid
 
 
-def follow(versions: PastVersions, segments: Iterable[Segment]) -> PastVersions:
+def collect_versions(versions: SupersededVersions, segments: Iterable[Segment]) -> SupersededVersions:
     """Feed `versions` the txns of all segments that may concern its znodes, and return it."""
     for segment in segments:
         if segment.first_zxid > versions.as_of_zxid:
@@ -58,15 +58,15 @@ def follow(versions: PastVersions, segments: Iterable[Segment]) -> PastVersions:
     return versions
 
 
-class Rechaining:
+class Rechainer:
     """A callable that takes each segment of a log, oldest first, and returns its replacement.
 
     Attributes:
         rewritten: the range that has been rewritten, or None if nothing has changed.
     """
 
-    def __init__(self, versions: PastVersions, joint: SegmentEnd) -> None:
-        self.rewritten: Renewed | None = None
+    def __init__(self, versions: SupersededVersions, joint: SegmentEnd) -> None:
+        self.rewritten: RewrittenRange | None = None
         self._versions = versions
         self._joint = joint
         self._safe_digest = (0, Tree.new().digest)  # the last digest that reveals no erased data
@@ -84,7 +84,7 @@ class Rechaining:
         if changed is segment and not is_digest_affected and self._prev_crc is None:
             return segment
         if self.rewritten is None:
-            self.rewritten = Renewed(segment.prev_zxid, self._joint.zxid)
+            self.rewritten = RewrittenRange(segment.prev_zxid, self._joint.zxid)
         digest_zxid, digest = self._safe_digest
         prev_crc = segment.prev_crc if self._prev_crc is None else self._prev_crc
         changed = segments_.relink(changed, digest_zxid=digest_zxid, digest=digest, prev_crc=prev_crc)

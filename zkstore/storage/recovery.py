@@ -24,11 +24,11 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.storage import checked_json, probe, snapshots
 from zkstore.storage import snapshots as snapshots_
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, translated
-from zkstore.storage.image import Mark, collector_paused
+from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, to_storage_error
+from zkstore.storage.image import ImageMark, gc_paused
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
@@ -76,7 +76,7 @@ def recover(
     *,
     is_suspect: bool = False,
     up_to_zxid: int | None = None,
-    loaded: tuple[Tree, Mark] | None = None,
+    loaded: tuple[Tree, ImageMark] | None = None,
 ) -> Recovered:
     """Recover the tree up to the end of the log, or up to the last segment that ends at or before `up_to_zxid`.
 
@@ -88,7 +88,7 @@ def recover(
     """
     try:
         if is_suspect:
-            probe.refuse_fatal(checkpoint.path)
+            probe.check_in_subprocess(checkpoint.path)
         loaded = loaded or checkpoint.load()
         if loaded is not None and loaded[1].zxid < log.start.zxid and not loaded[1].restarts_log:
             raise DamageError(f"it is of {loaded[1].zxid:#x}, before the log begins", where=checkpoint.path)
@@ -132,7 +132,7 @@ def replay(tree: Tree, start: SegmentEnd, log: Log, *, up_to_zxid: int | None = 
         raise _damage(
             f"the log ends at {log.end.zxid:#x} and not at or after the tree's {start.zxid:#x}", log, start.zxid
         )
-    with collector_paused():
+    with gc_paused():
         _replay_segments(tree, start, log, up_to_zxid, report)
     return report
 
@@ -228,7 +228,7 @@ def _adopt(snapshot: Snapshot, checkpoint: Checkpoint, damaged: Path) -> None:
         sync_file(temporary / "data.mdb")
         sync_directory(temporary)
     except OSError as error:
-        raise translated(error, temporary) from error
+        raise to_storage_error(error, temporary) from error
     failpoints.hit("recovery.adopt.after_copy")
     checkpoint.move_to(damaged)
     checkpoint.replace_by(temporary)
@@ -245,18 +245,18 @@ def _damage(message: str, log: Log, zxid: int) -> DamageError:
 # It identifies the tree at shutdown, so that the next start can check that it recovers the same one.
 
 
-def read_stop_note(directory: DataDirectory) -> tuple[CleanNote | None, DamageError | None]:
+def try_read_shutdown_marker(directory: DataDirectory) -> tuple[ShutdownMarker | None, DamageError | None]:
     """Return the clean-shutdown marker, if there is one, and the error, if it is unreadable.
 
     The marker is only an extra check, and the log is complete without it. So a damaged marker does not prevent a start.
     """
     try:
-        return checked_json.read_clean_note(directory.clean), None
+        return checked_json.read_shutdown_marker(directory.clean), None
     except DamageError as error:
         return None, error
 
 
-def check_stop_note(note: CleanNote, tree: Tree, directory: DataDirectory) -> None:
+def check_shutdown_marker(note: ShutdownMarker, tree: Tree, directory: DataDirectory) -> None:
     """Raise DamageError if the recovered tree contradicts the clean-shutdown marker."""
     if tree.zxid < note.zxid:
         raise DamageError(

@@ -21,14 +21,14 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.storage import image
-from zkstore.storage.durable_files import sync_directory, sync_file, translating
-from zkstore.storage.env import MAP_BYTES, Environment, translated
-from zkstore.storage.image import Mark
+from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
+from zkstore.storage.env import MAP_BYTES, Environment, from_lmdb_error
+from zkstore.storage.image import ImageMark
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.wire.segment import Segment
 
-DRAFT: Final = ".renewed"
+REWRITE_TEMP_NAME: Final = ".renewed"
 """The name of the temporary directory in which the new file is built, beside the old one."""
 
 _BATCH_ZNODES: Final = 2_000
@@ -51,7 +51,7 @@ class LogEnvironment(Environment):
 
         Raises StorageError. If the swap had already begun, the environment rejects all further writes.
         """
-        with self._readers_excluded(), translating(self.path):
+        with self._readers_excluded(), storage_errors(self.path):
             sync_file(file)
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
@@ -70,7 +70,7 @@ class LogEnvironment(Environment):
             os.close(opened._descriptor)
 
 
-class LogDraft:
+class LogRewriter:
     """Builds a new copy of the log's table in `path`. Call `catch_up` as often as needed, then `finish` and `close`."""
 
     def __init__(
@@ -127,12 +127,12 @@ class LogDraft:
         self._env.close()
 
 
-def renew_image(
+def rewrite_image(
     path: Path, draft: Path, crc: int | None, forget: Callable[[bytes, bytes], bytes], go_on: Callable[[], None]
 ) -> None:
     """Rewrite the tree image at `path` into `draft`, replacing each record by `forget(path, record)`.
 
-    `crc` ties the new image to the log; None keeps the old CRC. `go_on` is called periodically, and may raise to
+    `crc` ties the new image to the log; None keeps the old CRC. `retry_all` is called periodically, and may raise to
     cancel. Raises DamageError, DiskFullError and StorageError.
     """
     shutil.rmtree(draft, ignore_errors=True)
@@ -148,7 +148,7 @@ def renew_image(
         finally:
             target.close()
     except lmdb.Error as error:
-        raise translated(error, path) from error
+        raise from_lmdb_error(error, path) from error
     finally:
         source.close()
 
@@ -175,7 +175,7 @@ def _put_znodes(target: Environment, znodes: list[tuple[bytes, bytes | None]]) -
     target.write(lambda batch: image.write_znodes(target, batch, znodes))
 
 
-def _copy_meta(source: Environment, target: Environment, mark: Mark) -> None:
+def _copy_meta(source: Environment, target: Environment, mark: ImageMark) -> None:
     sessions = image.sessions(source)
     with source.view() as view:
         counts = view.get(b"counts", db=source.databases[b"meta"])

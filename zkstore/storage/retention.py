@@ -19,7 +19,7 @@ from zkstore.model.zxid import counter_of, epoch_of
 
 
 @dataclass(frozen=True, slots=True)
-class Holdings:
+class RetainedHistory:
     """The snapshots and the log that are currently on disk.
 
     Attributes:
@@ -49,7 +49,9 @@ class DropLog:
     zxid: int
 
 
-def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int) -> DropSnapshot | DropLog | None:
+def next_drop(
+    history: RetainedHistory, *, history_bytes_max: int, snapshots_kept: int
+) -> DropSnapshot | DropLog | None:
     """Return what to purge next, or None if the limits are met or nothing more may be purged.
 
     `snapshots_kept` is a maximum, and at least one snapshot is always kept. Call this again after every step, because
@@ -69,7 +71,7 @@ def next_drop(history: Holdings, *, history_bytes_max: int, snapshots_kept: int)
     return None
 
 
-def _least_useful_snapshot(history: Holdings, history_bytes_max: int) -> int:
+def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> int:
     """Return the zxid of the least useful snapshot: the first that is too close to its predecessor, or the oldest."""
     start_zxid, zxids = history.log_start_zxid, [zxid for zxid, _ in history.snapshots]
     begins = zxids if start_zxid else [0, *zxids]  # the zxids from which the log can be replayed

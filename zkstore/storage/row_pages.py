@@ -17,7 +17,7 @@ from itertools import groupby
 from struct import Struct
 from typing import Final
 
-PIECE_BYTES: Final = 4096 - 16
+CHUNK_BYTES: Final = 4096 - 16
 """One page, minus LMDB's page header."""
 
 _ZXID: Final = Struct(">Q")
@@ -41,11 +41,11 @@ def zxid_of(key: bytes) -> int:
     return int(_ZXID.unpack_from(key)[0])
 
 
-def cut(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
+def split(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
     """Split a row into (key, chunk) pairs, in key order."""
-    pieces = [(_ZXID.pack(zxid), row[:PIECE_BYTES])]
-    for number, at in enumerate(range(PIECE_BYTES, len(row), PIECE_BYTES), 1):
-        pieces.append((_NUMBERED.pack(zxid, number), row[at : at + PIECE_BYTES]))
+    pieces = [(_ZXID.pack(zxid), row[:CHUNK_BYTES])]
+    for number, at in enumerate(range(CHUNK_BYTES, len(row), CHUNK_BYTES), 1):
+        pieces.append((_NUMBERED.pack(zxid, number), row[at : at + CHUNK_BYTES]))
     return pieces
 
 

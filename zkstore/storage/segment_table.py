@@ -129,7 +129,7 @@ class SegmentTable:
 
     def put(self, segments: Sequence[Segment], key: bytes) -> None:
         """Append segments, in envelopes with the generation key `key`."""
-        rows = [row for each in segments for row in row_pages.cut(each.first_zxid, envelope.wrap(each, key))]
+        rows = [row for each in segments for row in row_pages.split(each.first_zxid, envelope.wrap(each, key))]
 
         def put_all(batch: Any) -> None:
             """Write all rows in one batch. Zxids only grow, so LMDB can append them."""
@@ -165,7 +165,7 @@ class SegmentTable:
                 cursor.set_range(oldest)
                 while _row_key(cursor) == oldest:
                     cursor.delete()  # This also moves the cursor to the next chunk.
-                    size += row_pages.PIECE_BYTES
+                    size += row_pages.CHUNK_BYTES
                 count += 1
             if not count:
                 return 0, None

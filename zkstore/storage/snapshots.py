@@ -21,17 +21,17 @@ from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, image
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import (
-    bytes_below,
+    disk_usage_bytes,
     make_directory,
     replace_file,
+    storage_errors,
     sync_directory,
     sync_file,
-    translating,
     unreadable,
 )
 from zkstore.storage.env import Environment
-from zkstore.storage.image import Mark
-from zkstore.storage.large_files import Haste
+from zkstore.storage.image import ImageMark
+from zkstore.storage.large_files import Urgency
 
 logger = logging.getLogger(__name__)
 
@@ -56,14 +56,16 @@ class Snapshots:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.urgency = Haste()
+        self.urgency = Urgency()
 
     def all(self) -> list[Snapshot]:
         """Return all snapshots, oldest first."""
         if not self.path.is_dir():
             return []
         entries = [entry for entry in self.path.iterdir() if _NAME.fullmatch(entry.name)]
-        return sorted(Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_going(entry))
+        return sorted(
+            Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_being_moved(entry)
+        )
 
     def newest(self) -> Snapshot | None:
         """Return the snapshot with the highest zxid, or None."""
@@ -75,14 +77,14 @@ class Snapshots:
         Raises DiskFullError, GivenUpError and StorageError, and leaves nothing behind in that case.
         """
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
-        if directory_moves.is_going(snapshot.path):
+        if directory_moves.is_being_moved(snapshot.path):
             directory_moves.finish(self.path)
         if snapshot.path.exists():
             return snapshot
         draft = self.path / _TEMP_NAME
         self._remove_temporary()  # A crash may have left one.
         try:
-            with translating(self.path):
+            with storage_errors(self.path):
                 failpoints.hit("snapshot.take.before")
                 make_directory(draft)
                 checksum = checkpoint.copy_to(draft / "data.mdb", self.urgency)
@@ -99,7 +101,7 @@ class Snapshots:
     def remove(self, zxid: int) -> None:
         """Remove a snapshot. It is renamed first, so that a partly deleted one is never used. Raises StorageError."""
         self._remove_temporary()
-        with translating(self.path):
+        with storage_errors(self.path):
             failpoints.hit("snapshot.remove.before_rename")
             directory_moves.discard(self.path / f"{zxid:016x}", self.path / _TEMP_NAME)
         failpoints.hit("snapshot.remove.after_rename")
@@ -111,11 +113,11 @@ class Snapshots:
         A crash leaves the old one, the new one or neither. In the last case, the server loses only access to that part
         of the history.
         """
-        with translating(draft):
+        with storage_errors(draft):
             sync_file(draft / "data.mdb")  # This syncs the length too, which the checksum depends on.
         replace_file(draft / "checksum", b"%08x\n" % file_checksum(draft / "data.mdb"))
         self.remove(zxid)
-        with translating(self.path):
+        with storage_errors(self.path):
             draft.rename(self.path / f"{zxid:016x}")
             sync_directory(self.path)
 
@@ -129,17 +131,17 @@ class Snapshots:
     def _remove_temporary(self) -> None:
         """Delete the temporary directory. Sync its rename first, or a power cut could revive an empty snapshot."""
         if (self.path / _TEMP_NAME).exists():
-            with translating(self.path):
+            with storage_errors(self.path):
                 sync_directory(self.path)
             shutil.rmtree(self.path / _TEMP_NAME, ignore_errors=True)
         if (self.path / _TEMP_NAME).exists():  # The next snapshot needs that name.
             left = self.path / f".left-{time.time_ns()}"
-            with translating(self.path):
+            with storage_errors(self.path):
                 directory_moves.move(self.path / _TEMP_NAME, left)
             logger.error("%s: the files of an old snapshot cannot be removed; delete this directory yourself", left)
 
 
-def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tree, Mark]:
+def load(snapshot: Snapshot, progress: image.Progress | None = None) -> tuple[Tree, ImageMark]:
     """Load a snapshot's tree, and verify its checksum, zxid and digest.
 
     Raises FormatTooNewError, DamageError and StorageError.
@@ -177,7 +179,7 @@ def check(snapshot: Snapshot) -> None:
 
 def size_bytes(snapshot: Snapshot) -> int:
     """Return the disk space that a snapshot uses."""
-    return bytes_below(snapshot.path)
+    return disk_usage_bytes(snapshot.path)
 
 
 def file_checksum(file: Path) -> int:
@@ -195,7 +197,7 @@ def file_checksum(file: Path) -> int:
 # a snapshot share one environment. An open snapshot stays readable even if a purge removes it.
 
 
-class Outgoing:
+class OutgoingSnapshot:
     """One transfer of a snapshot to a learner, created by `OutgoingSnapshots.open`.
 
     Attributes:
@@ -203,7 +205,7 @@ class Outgoing:
         sessions: the sessions that were alive at that zxid.
     """
 
-    def __init__(self, shared: _SharedSnapshot, mark: Mark) -> None:
+    def __init__(self, shared: _SharedSnapshot, mark: ImageMark) -> None:
         self._shared = shared
         self.mark = mark
         self.sessions: dict[int, SessionRecord] = image.sessions(shared.env)
@@ -217,15 +219,15 @@ class Outgoing:
         self._shared.release()
 
 
-class OutgoingTrees:
+class OutgoingSnapshots:
     """The snapshots that are being sent. Only one thread may use this object, but others may read the rows."""
 
     def __init__(self) -> None:
         self._open: dict[int, _SharedSnapshot] = {}
 
-    def open(self, snapshot: Snapshot) -> Outgoing:
+    def open(self, snapshot: Snapshot) -> OutgoingSnapshot:
         """Open a snapshot for sending. Raises DamageError if its checksum does not match, or if it holds no tree."""
-        with translating(snapshot.path):
+        with storage_errors(snapshot.path):
             failpoints.hit("sync.tree.open")
         shared = self._open.get(snapshot.zxid)
         if shared is None or not shared.users:
@@ -236,7 +238,7 @@ class OutgoingTrees:
             mark = image.read_mark(shared.env)
             if mark is None or mark.zxid != snapshot.zxid:
                 raise image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
-            outgoing = Outgoing(shared, mark)
+            outgoing = OutgoingSnapshot(shared, mark)
         except StorageError:
             shared.release()
             raise

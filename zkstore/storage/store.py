@@ -39,15 +39,15 @@ from zkstore.storage import (
 )
 from zkstore.storage import directory as directory_
 from zkstore.storage import snapshots as snapshots_
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.env import MAP_BYTES
-from zkstore.storage.image import Counts, Mark
+from zkstore.storage.image import ImageMark, TreeCounts
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
-from zkstore.storage.snapshots import Outgoing, OutgoingTrees, Snapshot, Snapshots
+from zkstore.storage.snapshots import OutgoingSnapshot, OutgoingSnapshots, Snapshot, Snapshots
 from zkstore.wire import segment as segments_
 from zkstore.wire import versions
 from zkstore.wire.segment import Segment
@@ -106,7 +106,7 @@ class Store:
         self._snapshots_kept = snapshots_kept
         self._checkpoint_zxid = 0
         self._is_suspect = is_suspect
-        self._outgoing = OutgoingTrees()
+        self._outgoing = OutgoingSnapshots()
         self._expected: Tree | None = None
         self._unremovable: set[int] = set()  # snapshots that the current purge could not remove
 
@@ -124,7 +124,7 @@ class Store:
 
         Raises DirectoryInUseError, DirectoryUnusableError, FormatTooNewError, DamageError and other StorageErrors.
         """
-        lmdb_version.refuse_missing()
+        lmdb_version.check_library()
         directory = directory_.locate(root, log_directory)
         locks: list[DirectoryLock] = []
         try:
@@ -139,7 +139,7 @@ class Store:
             failpoints.hit("store.opening_noted")
             lmdb_conversion.convert(directory)
             if is_suspect:
-                probe.refuse_fatal(directory.log)
+                probe.check_in_subprocess(directory.log)
             store_id = directory_.store_id(directory)
             log = _open_own_log(directory, store_id, map_bytes, history_bytes_max)
         except StorageError as error:
@@ -160,7 +160,7 @@ class Store:
             is_suspect=is_suspect,
         )
 
-    def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, Mark] | None = None) -> Recovered:
+    def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, ImageMark] | None = None) -> Recovered:
         """Recover the tree with every txn that was appended. Call this once, before anything else.
 
         An ensemble member passes `committed_only`, to apply only the txns that are known to be committed. The digest in
@@ -185,10 +185,10 @@ class Store:
         """Return the segments after the recovered tree."""
         return list(self.log.read(recovered.tree.zxid))
 
-    def _recover(self, committed_only: bool, loaded: tuple[Tree, Mark] | None) -> Recovered:
+    def _recover(self, committed_only: bool, loaded: tuple[Tree, ImageMark] | None) -> Recovered:
         self._clean_up_incoming()
         self.checkpoint.roll_back()
-        note, unreadable = recovery.read_stop_note(self.directory)
+        note, unreadable = recovery.try_read_shutdown_marker(self.directory)
         newest = self.log.last()
         committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if note is None else note.zxid)
         recovered = recovery.recover(
@@ -202,13 +202,13 @@ class Store:
         )
         self._is_suspect = False
         if note is not None:
-            recovery.check_stop_note(note, recovered.tree, self.directory)
+            recovery.check_shutdown_marker(note, recovered.tree, self.directory)
         if unreadable is not None:
             recovered.report.warnings.append(
                 f"{unreadable}. The server starts as it does after a crash, with all the usual checks"
             )
         if note is not None or unreadable is not None:
-            with durable_files.translating(self.directory.clean):
+            with durable_files.storage_errors(self.directory.clean):
                 failpoints.hit("store.clean.before_remove")
                 self.directory.clean.unlink()
         mark = self.checkpoint.mark()
@@ -232,7 +232,7 @@ class Store:
         self.log.truncate_after(zxid)
         return self.recover()
 
-    def close(self, note: CleanNote | None = None) -> None:
+    def close(self, note: ShutdownMarker | None = None) -> None:
         """Close the store and unlock the directory. Pass the marker `note` on a clean shutdown."""
         try:
             self.checkpoint.abandon()
@@ -263,12 +263,12 @@ class Store:
         self.checkpoint.put(znodes)
 
     def finish_checkpoint(
-        self, zxid: int, digest: int, sessions: dict[int, SessionRecord], counts: Counts | None = None
+        self, zxid: int, digest: int, sessions: dict[int, SessionRecord], counts: TreeCounts | None = None
     ) -> None:
         """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
         crc = self.log.crc_at(zxid)
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
-        self.checkpoint.finish(Mark(zxid, digest, crc), sessions, counts, self.snapshots.urgency)
+        self.checkpoint.finish(ImageMark(zxid, digest, crc), sessions, counts, self.snapshots.urgency)
         self._checkpoint_zxid = zxid
 
     def abandon_checkpoint(self) -> None:
@@ -298,7 +298,7 @@ class Store:
         Finish it with a mark that has `restarts_log` set, and then `install` it.
         """
         shutil.rmtree(self.directory.incoming, ignore_errors=True)
-        with durable_files.translating(self.directory.incoming):
+        with durable_files.storage_errors(self.directory.incoming):
             failpoints.hit("incoming.begin")
         incoming = Checkpoint(self.directory.incoming, map_bytes=self._map_bytes)
         incoming.begin()
@@ -311,7 +311,7 @@ class Store:
         """
         self._expected = tree
 
-    def load_incoming(self, incoming: Checkpoint) -> tuple[Tree, Mark]:
+    def load_incoming(self, incoming: Checkpoint) -> tuple[Tree, ImageMark]:
         """Return the tree and mark of a finished incoming checkpoint. Raises DamageError if they do not match."""
         mark, expected = incoming.mark(), self._expected
         if mark is not None and expected is not None and (expected.zxid, expected.digest) == (mark.zxid, mark.digest):
@@ -321,7 +321,7 @@ class Store:
         assert loaded is not None, "the incoming checkpoint is not finished"
         return loaded
 
-    def install(self, incoming: Checkpoint, loaded: tuple[Tree, Mark] | None = None) -> Recovered:
+    def install(self, incoming: Checkpoint, loaded: tuple[Tree, ImageMark] | None = None) -> Recovered:
         """Replace all data, including the history, by the finished incoming tree.
 
         `loaded` is the result of `load_incoming`. Without it, the tree is read back twice: to verify it, and to
@@ -334,7 +334,7 @@ class Store:
         self.checkpoint.replace_by(incoming.path)
         return self.recover(loaded=loaded)
 
-    def open_outgoing(self) -> Outgoing | None:
+    def open_outgoing(self) -> OutgoingSnapshot | None:
         """Open the newest snapshot that the log continues, to send it to a learner. The caller closes it.
 
         Returns None if there is no such snapshot; take one first. Raises DamageError if it is corrupt.
@@ -383,9 +383,9 @@ class Store:
             self._unremovable.add(zxid)
             logger.error("the old snapshot of %#x could not be removed. %s", zxid, error)
 
-    def history(self) -> retention.Holdings:
+    def history(self) -> retention.RetainedHistory:
         """Return the snapshots and the log that are on disk, with their sizes."""
-        return retention.Holdings(
+        return retention.RetainedHistory(
             snapshots=[(snapshot.zxid, snapshots.size_bytes(snapshot)) for snapshot in self.snapshots.all()],
             log_start_zxid=self.log.start.zxid,
             log_bytes=self.log.used_bytes(),
@@ -399,7 +399,7 @@ class Store:
         overflow, the directory cannot return to the first version. That history is dropped when the server shuts down
         (`is_ending`) with everything in its checkpoint. Raises StorageError.
         """
-        known = directory_.reached(self.directory)
+        known = directory_.read_version_state(self.directory)
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
         past = self.log, self.snapshots, overflowed_zxid
         if version == versions.FIRST < known.version and _has_overflowed_history(*past):
@@ -407,15 +407,18 @@ class Store:
                 _drop_overflowed_history(*past)
             else:
                 version = known.version
-        wanted = directory_.Reached(version, overflowed_zxid if version > versions.FIRST else 0)
+        wanted = directory_.VersionState(version, overflowed_zxid if version > versions.FIRST else 0)
         if wanted != known:
             directory_.write_format(self.directory, self.log.store_id or b"", wanted)
 
     def sizes(self) -> Sizes:
         """Measure the disk usage of the directory and its parts."""
-        log_file, tree = durable_files.bytes_below(self.directory.log), durable_files.bytes_below(self.directory.tree)
-        total = sum(durable_files.bytes_below(root) for root in self.directory.roots)
-        kept = durable_files.bytes_below(self.directory.snapshots)
+        log_file, tree = (
+            durable_files.disk_usage_bytes(self.directory.log),
+            durable_files.disk_usage_bytes(self.directory.tree),
+        )
+        total = sum(durable_files.disk_usage_bytes(root) for root in self.directory.roots)
+        kept = durable_files.disk_usage_bytes(self.directory.snapshots)
         return Sizes(total, log_file, self.log.used_bytes(), tree, kept)
 
     # --- internals ----------------------------------------------------------------------------------------
@@ -519,7 +522,7 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
 
 
 def _has_content(file: Path) -> bool:
-    with durable_files.translating(file):
+    with durable_files.storage_errors(file):
         return file.exists() and file.stat().st_size > 0
 
 

@@ -20,14 +20,14 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import ERROR, SET_DATA, ErrorTxn, SetDataTxn, Txn
 from zkstore.storage.rechaining import with_crc
 from zkstore.storage.store import Store
-from zkstore.takeover.succession import Founding, SuccessionOrder
+from zkstore.takeover.succession import Founding, TakeoverRequest
 from zkstore.wire import segment as segments
 from zkstore.wire.segment import Segment
 
 _DIGEST_BYTES: Final = 8
 
 
-class SuccessionNote(NamedTuple):
+class TakeoverRecord(NamedTuple):
     """The record of a takeover in a server's log. Its field order, also in nested records, is part of the format.
 
     Attributes:
@@ -36,16 +36,16 @@ class SuccessionNote(NamedTuple):
 
     founding: Founding
     has_succeeded: bool
-    order: SuccessionOrder
+    order: TakeoverRequest
 
 
-def read_note(store: Store) -> SuccessionNote | None:
+def read_record(store: Store) -> TakeoverRecord | None:
     """Return the takeover record, or None if there was no takeover or it was aborted."""
     fields = store.log.takeover_state
     if fields is None:
         return None
     founding, has_succeeded, order = fields
-    return SuccessionNote(Founding(*founding), has_succeeded, SuccessionOrder.of(order))
+    return TakeoverRecord(Founding(*founding), has_succeeded, TakeoverRequest.of(order))
 
 
 def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from zkstore.apache.forwarded_requests import NEVER_DONE
+from zkstore.apache.forwarded_requests import REJECTED_DELETE
 from zkstore.checksum import crc32
 from zkstore.clock import monotonic_ms
 from zkstore.configuration.ensemble_config import EnsembleConfig
@@ -35,15 +35,15 @@ from zkstore.replica.member import StateMachine
 from zkstore.storage.store import Store
 from zkstore.takeover import founding as foundings
 from zkstore.takeover import succession_call
-from zkstore.takeover.founding import SuccessionNote
-from zkstore.takeover.succession import Place, Succession, SuccessionOrder, SuccessionStage, founding_of
-from zkstore.takeover.takeover import SuccessionVerb
+from zkstore.takeover.founding import TakeoverRecord
+from zkstore.takeover.succession import ParticipantState, Place, TakeoverRequest, TakeoverStage, founding_of
+from zkstore.takeover.takeover import TakeoverVerb
 from zkstore.wire.opcodes import Opcode
 from zkstore.zab.membership import host_and_port
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 if TYPE_CHECKING:
-    from zkstore.apache.interpreter import Interpreter
+    from zkstore.apache.interpreter import LeaderAdapter
 
 logger = logging.getLogger(__name__)
 
@@ -80,10 +80,10 @@ class TakeoverParticipant:
         make_tls: Callable[[], ssl.SSLContext | None],
     ) -> None:
         """`make_tls` returns the TLS context for calling other new servers, or None. It may raise ConfigError."""
-        record = foundings.read_note(store)
-        self.state = Succession()
+        record = foundings.read_record(store)
+        self.state = ParticipantState()
         if record is not None:
-            self.state = Succession(record.founding, has_succeeded=record.has_succeeded, order=record.order)
+            self.state = ParticipantState(record.founding, has_succeeded=record.has_succeeded, order=record.order)
         self._leader = ""
         self.wake: Callable[[], None] = lambda: None
         self._own = ensemble.successor or ensemble
@@ -97,7 +97,7 @@ class TakeoverParticipant:
         self._is_recorded = record is not None
         self._to_arm: tuple[str, int] | None = None
         self._arm_error = ""
-        self._interpreter: Interpreter | None = None
+        self._interpreter: LeaderAdapter | None = None
         self._has_sent_barrier = self._is_parting = False
         self._replica.words[succession_call.WORD] = self._word
         self.seen: set[Place] = set()
@@ -111,11 +111,11 @@ class TakeoverParticipant:
     def keeps_zxid(self, epoch: int) -> int:
         return self.state.keeps_zxid(epoch)
 
-    def on_progress(self, interpreter: Interpreter) -> None:
+    def on_progress(self, interpreter: LeaderAdapter) -> None:
         state = self.state
         self._interpreter = interpreter
         stage = state.stage
-        if stage is SuccessionStage.FOLLOWING:
+        if stage is TakeoverStage.FOLLOWING:
             interpreter.is_exact = False
             return
         interpreter.is_exact = True
@@ -139,22 +139,22 @@ class TakeoverParticipant:
     # --- requests from the command --------------------------------------------------------------------
 
     def _word(self, conversation: ClientConnection, following: bytes) -> bytes | None:
-        """Handle the four-letter word. See `replica.conversation.Word`. Raises ProtocolError."""
+        """Handle the four-letter word. See `replica.conversation.FourLetterWordHandler`. Raises ProtocolError."""
         message = succession_call.decode(following)
-        return None if message is None else succession_call.answer(self._handle(message, conversation.peer[0]))
+        return None if message is None else succession_call.encode_report(self._handle(message, conversation.peer[0]))
 
     def _handle(self, message: Mapping[str, Any], address: str) -> Mapping[str, Any]:
         verb = message.get("verb")
         if verb == succession_call.STATUS:
             return self.report()
         if not self._is_authorised(message, address):
-            return {**self.report(), "reason": succession_call.NO_PROOF}
+            return {**self.report(), "reason": succession_call.NOT_AUTHORISED}
         try:
-            reason = self._execute(SuccessionVerb(verb), message)
+            reason = self._execute(TakeoverVerb(verb), message)
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             reason = f"{verb!r:.40} is not a request that this server understands ({error})"
         if self._interpreter is not None:  # Set this before the command learns that this server is prepared.
-            self._interpreter.is_exact = self.state.stage is not SuccessionStage.FOLLOWING
+            self._interpreter.is_exact = self.state.stage is not TakeoverStage.FOLLOWING
         return {**self.report(), **({"reason": reason} if reason else {})}
 
     def _is_authorised(self, message: Mapping[str, Any], address: str) -> bool:
@@ -164,19 +164,19 @@ class TakeoverParticipant:
             return any(self._is_super(scheme, str(text).encode(), address) for scheme, text in message.get("auth", ()))
         return False
 
-    def _execute(self, verb: SuccessionVerb, message: Mapping[str, Any]) -> str:
+    def _execute(self, verb: TakeoverVerb, message: Mapping[str, Any]) -> str:
         state, now_ms = self.state, monotonic_ms()
         self._arm_error = ""
-        if verb is SuccessionVerb.PREPARE:
+        if verb is TakeoverVerb.PREPARE:
             self._has_sent_barrier = False
-            return state.prepare(SuccessionOrder.of(message["order"]), self._epoch, now_ms)
+            return state.prepare(TakeoverRequest.of(message["order"]), self._epoch, now_ms)
         name = str(message["name"])
-        if verb is SuccessionVerb.ASK:
+        if verb is TakeoverVerb.ASK:
             return state.start_barrier(name, now_ms)
-        if verb is SuccessionVerb.ARM:
+        if verb is TakeoverVerb.ARM:
             self._to_arm = name, int(message["after_zxid"])
             return ""
-        return state.succeed(name) if verb is SuccessionVerb.SUCCEED else state.withdraw(name)
+        return state.succeed(name) if verb is TakeoverVerb.SUCCEED else state.withdraw(name)
 
     def report(self) -> Mapping[str, Any]:
         """Return the fields of a `coordinator.ParticipantReport`, plus those that `zkstore takeover plan` needs."""
@@ -213,15 +213,15 @@ class TakeoverParticipant:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._probe_held)
             nursery.start_soon(self._resolve_doubt)
-            while state.stage is not SuccessionStage.SUCCEEDED:
-                await trio.sleep(_IDLE_POLL_S if state.stage is SuccessionStage.FOLLOWING else _BUSY_POLL_S)
+            while state.stage is not TakeoverStage.SUCCEEDED:
+                await trio.sleep(_IDLE_POLL_S if state.stage is TakeoverStage.FOLLOWING else _BUSY_POLL_S)
                 await self._update_record()
                 self._hold_new_connections()
                 if state.needs_barrier and not self._has_sent_barrier:
                     self._dispatch(self.wake)
             nursery.cancel_scope.cancel()
         assert state.founding is not None and state.order is not None, "a server that succeeds was armed"
-        await self._write(SuccessionNote(state.founding, True, state.order))
+        await self._write(TakeoverRecord(state.founding, True, state.order))
 
     async def _update_record(self) -> None:
         """Store the takeover record before this server becomes ARMED, and remove it if the takeover is aborted."""
@@ -229,19 +229,19 @@ class TakeoverParticipant:
         state.tick(monotonic_ms())
         if self._to_arm is not None and state.order is not None:
             (name, after_zxid), self._to_arm = self._to_arm, None
-            await self._write(SuccessionNote(founding_of(state.order, after_zxid), False, state.order))
+            await self._write(TakeoverRecord(founding_of(state.order, after_zxid), False, state.order))
             self._arm_error = state.arm(name, after_zxid, monotonic_ms())
         elif self._is_recorded and state.founding is None:
             await self._write(None)
 
     def _hold_new_connections(self) -> None:
         """Make new connections wait from ARMED on, because the old voters' clients arrive during the switch."""
-        is_parting = self.state.stage in (SuccessionStage.ARMED, SuccessionStage.SUCCEEDED)
+        is_parting = self.state.stage in (TakeoverStage.ARMED, TakeoverStage.SUCCEEDED)
         if is_parting != self._is_parting:
             self._is_parting = is_parting
             self._dispatch(partial(self._replica.set_switching, is_parting))
 
-    async def _write(self, record: SuccessionNote | None) -> None:
+    async def _write(self, record: TakeoverRecord | None) -> None:
         await trio.to_thread.run_sync(self._store.log.set_takeover_state, record)
         self._is_recorded = record is not None
 
@@ -259,7 +259,7 @@ class TakeoverParticipant:
         are_stopped = self.state.are_held_stopped
         with trio.move_on_after(_PROBE_TIMEOUT_S):
             try:
-                stream = await trio.open_tcp_stream(numbered(host), port)
+                stream = await trio.open_tcp_stream(with_numeric_zone(host), port)
             except (OSError, ValueError) as error:  # The request may contain an invalid host name.
                 if are_stopped and _is_refusal(error):
                     self.state.refused(place, monotonic_ms())
@@ -275,7 +275,7 @@ class TakeoverParticipant:
             if not state.is_doubtful(monotonic_ms()) or state.order is None:
                 continue
             if self._replica.role.is_serving:
-                self._dispatch(lambda: server_writes.write(self._replica, Opcode.DELETE, NEVER_DONE))
+                self._dispatch(lambda: server_writes.write(self._replica, Opcode.DELETE, REJECTED_DELETE))
             async with trio.open_nursery() as nursery:
                 for place in state.order.servers:
                     nursery.start_soon(self._query_peer, place)
@@ -283,7 +283,7 @@ class TakeoverParticipant:
     async def _query_peer(self, place: Place) -> None:
         with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
             report = await succession_call.call(*place, {"verb": succession_call.STATUS}, self._make_tls())
-            if report.get("stage") == SuccessionStage.SUCCEEDED.value:
+            if report.get("stage") == TakeoverStage.SUCCEEDED.value:
                 self.state.succeed(str(report.get("name")))
 
     async def watch_old_servers(self) -> None:
@@ -334,7 +334,7 @@ class TakeoverParticipant:
 async def _is_listening(place: Place) -> bool:
     host, port = place
     with suppress(OSError, ValueError), trio.move_on_after(_CALL_TIMEOUT_S):
-        await trio.aclose_forcefully(await trio.open_tcp_stream(numbered(host), port))
+        await trio.aclose_forcefully(await trio.open_tcp_stream(with_numeric_zone(host), port))
         return True
     return False
 

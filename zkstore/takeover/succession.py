@@ -39,7 +39,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.model.zxid import epoch_of, make
 
 
-class SuccessionStage(Enum):
+class TakeoverStage(Enum):
     """A new server's stage. The module's docstring explains each one."""
 
     FOLLOWING = "following"
@@ -55,7 +55,7 @@ Place = tuple[str, int]
 _NAME_BYTES: Final = 16
 
 
-class SuccessionOrder(NamedTuple):
+class TakeoverRequest(NamedTuple):
     """The request that the command sends to every new server before it stops any voter.
 
     Attributes:
@@ -77,7 +77,7 @@ class SuccessionOrder(NamedTuple):
     left: tuple[Place, ...] = ()
 
     @classmethod
-    def of(cls, fields: Sequence[Any]) -> SuccessionOrder:
+    def of(cls, fields: Sequence[Any]) -> TakeoverRequest:
         """Build a request from its fields as decoded from JSON or msgpack. Raises ValueError."""
         try:
             name, epoch, held, hold_ms, time_ms, servers, left = fields
@@ -103,7 +103,7 @@ class Founding(NamedTuple):
     time_ms: int
 
 
-class Succession:
+class ParticipantState:
     """One new server's state in a takeover.
 
     Attributes:
@@ -120,12 +120,12 @@ class Succession:
         founding: Founding | None = None,
         *,
         has_succeeded: bool = False,
-        order: SuccessionOrder | None = None,
+        order: TakeoverRequest | None = None,
     ) -> None:
         """Restore the state from disk. After a restart, an ARMED server cannot tell whether the held voters died."""
-        self.stage = SuccessionStage.FOLLOWING
+        self.stage = TakeoverStage.FOLLOWING
         if founding is not None:
-            self.stage = SuccessionStage.SUCCEEDED if has_succeeded else SuccessionStage.ARMED
+            self.stage = TakeoverStage.SUCCEEDED if has_succeeded else TakeoverStage.ARMED
         self.order = order
         self.needs_barrier = False
         self.barrier_zxid = 0
@@ -137,15 +137,15 @@ class Succession:
 
     # --- requests from the command: each returns an error message, or "" on success -------------------
 
-    def prepare(self, order: SuccessionOrder, epoch: int, now_ms: int) -> str:
+    def prepare(self, order: TakeoverRequest, epoch: int, now_ms: int) -> str:
         """Become PREPARED, before any voter is stopped. `epoch` is that of this server's leader, or 0."""
-        if self.stage in (SuccessionStage.ARMED, SuccessionStage.SUCCEEDED):
+        if self.stage in (TakeoverStage.ARMED, TakeoverStage.SUCCEEDED):
             return f"this server is {self.stage.value} already"
         if not epoch:
             return "this server is not in sync with a leader of the old ensemble"
         if epoch != order.epoch:
             return f"this server follows the leader of epoch {epoch}, not of epoch {order.epoch}"
-        self._begin(SuccessionStage.PREPARED)
+        self._begin(TakeoverStage.PREPARED)
         self.order = order
         self._hold_ends_ms = now_ms + order.hold_ms
         return ""
@@ -155,7 +155,7 @@ class Succession:
 
         Earlier refused connections no longer count, because such a voter may have been restarted.
         """
-        error = self._check_stage(name, SuccessionStage.PREPARED, now_ms)
+        error = self._check_stage(name, TakeoverStage.PREPARED, now_ms)
         self.needs_barrier = self.needs_barrier or not error
         self._refusing.clear()
         return error
@@ -165,32 +165,32 @@ class Succession:
 
         The caller first stores the result of `founding_of` on disk, and removes it again if this fails.
         """
-        error = self._check_stage(name, SuccessionStage.PASSED, now_ms)
+        error = self._check_stage(name, TakeoverStage.PASSED, now_ms)
         if error:
             return error
         assert self.order is not None, "a prepared server has an order"
         if after_zxid > self.barrier_zxid:
             return f"this server has the txns up to {self.barrier_zxid:#x}, not up to {after_zxid:#x}"
         self.founding = founding_of(self.order, after_zxid)
-        self.stage = SuccessionStage.ARMED
+        self.stage = TakeoverStage.ARMED
         return ""
 
     def succeed(self, name: str) -> str:
         """Become SUCCEEDED, because the command or another new server knows that the held voters died while stopped."""
         if self.founding is None or self.founding.name != name:
             return "this server is not armed for that takeover"
-        self.stage = SuccessionStage.SUCCEEDED
+        self.stage = TakeoverStage.SUCCEEDED
         return ""
 
     def withdraw(self, name: str) -> str:
         """Abort the takeover. No held voter was killed, or so few that the Apache ensemble continues."""
-        if self.stage is SuccessionStage.SUCCEEDED:
+        if self.stage is TakeoverStage.SUCCEEDED:
             return "this server has taken over already"
         if self.name == name:
-            self._begin(SuccessionStage.FOLLOWING, "the takeover was called off")
+            self._begin(TakeoverStage.FOLLOWING, "the takeover was called off")
         return ""
 
-    def _check_stage(self, name: str, stage: SuccessionStage, now_ms: int) -> str:
+    def _check_stage(self, name: str, stage: TakeoverStage, now_ms: int) -> str:
         self.tick(now_ms)
         if self.stage is not stage or self.name != name:
             return f"this server is {self.stage.value}, not {stage.value}{self.reason and f': {self.reason}'}"
@@ -207,34 +207,34 @@ class Succession:
 
     def passed(self, zxid: int) -> None:
         """Record that the leader has replied to the barrier query, and that all txns up to `zxid` are on disk."""
-        if self.stage is SuccessionStage.PREPARED and self.needs_barrier:
+        if self.stage is TakeoverStage.PREPARED and self.needs_barrier:
             self.needs_barrier = False
             self.barrier_zxid = zxid
-            self.stage = SuccessionStage.PASSED
+            self.stage = TakeoverStage.PASSED
 
     def is_doubtful(self, now_ms: int) -> bool:
         """Return whether the hold time is over, and this server did not see whether the held voters resumed or died."""
-        return self.stage is SuccessionStage.ARMED and now_ms >= self._hold_ends_ms
+        return self.stage is TakeoverStage.ARMED and now_ms >= self._hold_ends_ms
 
     def keeps_zxid(self, epoch: int) -> int:
         """Return the zxid below which a leader of `epoch` may not roll this server back, by truncation or snapshot."""
-        if self.stage is SuccessionStage.PASSED and self.order is not None and epoch <= self.order.epoch:
+        if self.stage is TakeoverStage.PASSED and self.order is not None and epoch <= self.order.epoch:
             return self.barrier_zxid
-        if self.stage is not SuccessionStage.ARMED or self.founding is None or epoch >= epoch_of(self.founding.zxid):
+        if self.stage is not TakeoverStage.ARMED or self.founding is None or epoch >= epoch_of(self.founding.zxid):
             return 0
         return self.founding.after_zxid
 
     @property
     def are_held_stopped(self) -> bool:
         """Whether the command has reported them stopped. A voter that refused a connection earlier may be back."""
-        return self.needs_barrier or self.stage in (SuccessionStage.PASSED, SuccessionStage.ARMED)
+        return self.needs_barrier or self.stage in (TakeoverStage.PASSED, TakeoverStage.ARMED)
 
     @property
     def to_watch(self) -> tuple[Place, ...]:
         """The addresses that the caller must dial repeatedly, reporting each result."""
         return (
             ()
-            if self.order is None or self.stage in (SuccessionStage.FOLLOWING, SuccessionStage.SUCCEEDED)
+            if self.order is None or self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED)
             else self.order.held
         )
 
@@ -255,35 +255,35 @@ class Succession:
         self._decide()
 
     def _decide(self) -> None:
-        if self.stage is SuccessionStage.ARMED and self.order is not None:
+        if self.stage is TakeoverStage.ARMED and self.order is not None:
             ended = len(self._refusing.intersection(self.order.held))
             if not are_quorum(1 + len(self.order.held) - ended, voters=1 + len(self.order.held)):
-                self.stage = SuccessionStage.SUCCEEDED
+                self.stage = TakeoverStage.SUCCEEDED
 
     def committed(self, zxid: int) -> None:
         """Record that Apache's leader has committed `zxid`."""
-        if self.stage is SuccessionStage.ARMED and self.founding is not None and zxid > self.founding.after_zxid:
-            self._begin(SuccessionStage.FOLLOWING, f"the old ensemble goes on: it has committed {zxid:#x}")
+        if self.stage is TakeoverStage.ARMED and self.founding is not None and zxid > self.founding.after_zxid:
+            self._begin(TakeoverStage.FOLLOWING, f"the old ensemble goes on: it has committed {zxid:#x}")
 
     def led(self, epoch: int) -> None:
         """Record that this server is in sync with Apache's leader of `epoch`."""
-        if self.stage in (SuccessionStage.FOLLOWING, SuccessionStage.SUCCEEDED):
+        if self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED):
             return
         since = epoch_of(self.founding.zxid) - 1 if self.founding is not None else self.order.epoch if self.order else 0
         if epoch != since:
-            self._begin(SuccessionStage.FOLLOWING, f"the old ensemble has a new leader, of epoch {epoch}")
+            self._begin(TakeoverStage.FOLLOWING, f"the old ensemble has a new leader, of epoch {epoch}")
 
     def lost(self) -> None:
         """Record that the link to the leader is lost. Before the barrier is passed, this aborts the takeover."""
-        if self.stage is SuccessionStage.PREPARED:
-            self._begin(SuccessionStage.FOLLOWING, "the connection to the old ensemble's leader broke")
+        if self.stage is TakeoverStage.PREPARED:
+            self._begin(TakeoverStage.FOLLOWING, "the connection to the old ensemble's leader broke")
 
     def tick(self, now_ms: int) -> None:
         """Abort on timeout. An ARMED server stays ARMED, because other servers may have seen the takeover succeed."""
-        if self.stage in (SuccessionStage.PREPARED, SuccessionStage.PASSED) and now_ms >= self._hold_ends_ms:
-            self._begin(SuccessionStage.FOLLOWING, "it took too long")
+        if self.stage in (TakeoverStage.PREPARED, TakeoverStage.PASSED) and now_ms >= self._hold_ends_ms:
+            self._begin(TakeoverStage.FOLLOWING, "it took too long")
 
-    def _begin(self, stage: SuccessionStage, reason: str = "") -> None:
+    def _begin(self, stage: TakeoverStage, reason: str = "") -> None:
         self.stage, self.reason = stage, reason
         self.needs_barrier = False
         self.barrier_zxid = 0
@@ -300,6 +300,6 @@ def are_quorum(count: int, *, voters: int) -> bool:
     return 2 * count > voters
 
 
-def founding_of(order: SuccessionOrder, after_zxid: int) -> Founding:
+def founding_of(order: TakeoverRequest, after_zxid: int) -> Founding:
     """Return the `Founding` for a request, once the common end of the old history is known."""
     return Founding(order.name, after_zxid, make(order.epoch + 1, _FIRST), order.time_ms)

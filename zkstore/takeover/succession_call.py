@@ -19,11 +19,11 @@ import trio
 
 from zkstore.errors import ProtocolError
 from zkstore.model.integers import INT32, pack_int32, unpack_int32
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 WORD: Final = b"tkov"
 STATUS: Final = "status"
-NO_PROOF: Final = (
+NOT_AUTHORISED: Final = (
     "only the user super may do that: give --auth-file, or run the command on this server's machine as its user or root"
 )
 
@@ -51,7 +51,7 @@ def decode(following: bytes) -> Mapping[str, Any] | None:
     return _as_object(following[INT32.size : INT32.size + length])
 
 
-def answer(report: Mapping[str, Any]) -> bytes:
+def encode_report(report: Mapping[str, Any]) -> bytes:
     """Encode a server's report."""
     return json.dumps(report).encode()
 
@@ -60,7 +60,7 @@ async def call(
     host: str, port: int, message: Mapping[str, Any], tls: ssl.SSLContext | None = None
 ) -> Mapping[str, Any]:
     """Call a server, and return its report. Raises OSError if it is unreachable, and ProtocolError on a bad reply."""
-    stream: trio.abc.Stream = await trio.open_tcp_stream(numbered(host), port)
+    stream: trio.abc.Stream = await trio.open_tcp_stream(with_numeric_zone(host), port)
     if tls is not None:
         stream = trio.SSLStream(stream, tls, server_hostname=host, https_compatible=True)
     received = bytearray()

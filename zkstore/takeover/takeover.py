@@ -25,7 +25,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
-from zkstore.takeover.succession import SuccessionOrder, SuccessionStage, are_quorum
+from zkstore.takeover.succession import TakeoverRequest, TakeoverStage, are_quorum
 
 
 class Step(Enum):
@@ -41,7 +41,7 @@ class Step(Enum):
     CALLED_OFF = "the old ensemble goes on"
 
 
-class SuccessionReport(NamedTuple):
+class ParticipantReport(NamedTuple):
     """A new server's report on its state.
 
     Attributes:
@@ -53,7 +53,7 @@ class SuccessionReport(NamedTuple):
         reason: why it rejected a request, or has not advanced.
     """
 
-    stage: SuccessionStage
+    stage: TakeoverStage
     name: str = ""
     epoch: int = 0
     barrier_zxid: int = 0
@@ -62,7 +62,7 @@ class SuccessionReport(NamedTuple):
     reason: str = ""
 
 
-class SuccessionVerb(Enum):
+class TakeoverVerb(Enum):
     """The requests to a new server. Each corresponds to a method of `ParticipantState`."""
 
     PREPARE = "prepare"
@@ -72,11 +72,11 @@ class SuccessionVerb(Enum):
     WITHDRAW = "withdraw"
 
 
-class TellServer(NamedTuple):
+class CallServer(NamedTuple):
     """Send a request to a new server. The caller then polls its report until `Coordinator.reported` moves on."""
 
     server: int
-    verb: SuccessionVerb
+    verb: TakeoverVerb
     after_zxid: int = 0
 
 
@@ -98,16 +98,16 @@ class ReleaseVoter(NamedTuple):
     voter: int
 
 
-Action: TypeAlias = TellServer | StopVoter | KillVoter | ReleaseVoter
+Action: TypeAlias = CallServer | StopVoter | KillVoter | ReleaseVoter
 
 _AWAITED = {
-    Step.PREPARING: SuccessionStage.PREPARED,
-    Step.PASSING: SuccessionStage.PASSED,
-    Step.ARMING: SuccessionStage.ARMED,
+    Step.PREPARING: TakeoverStage.PREPARED,
+    Step.PASSING: TakeoverStage.PASSED,
+    Step.ARMING: TakeoverStage.ARMED,
 }
 
 
-class Takeover:
+class Coordinator:
     """Coordinates one takeover attempt.
 
     Attributes:
@@ -117,7 +117,7 @@ class Takeover:
     """
 
     def __init__(
-        self, order: SuccessionOrder, servers: Sequence[int], held: Iterable[int], others: Iterable[int]
+        self, order: TakeoverRequest, servers: Sequence[int], held: Iterable[int], others: Iterable[int]
     ) -> None:
         """`servers` are the new servers. `held` and `others` are Apache's, and `others` starts with the leader."""
         self.step = Step.PREPARING
@@ -125,29 +125,29 @@ class Takeover:
         self._order = order
         self._held = tuple(held)
         self._others = tuple(others)
-        self._reports: dict[int, SuccessionReport | None] = dict.fromkeys(servers)
+        self._reports: dict[int, ParticipantReport | None] = dict.fromkeys(servers)
         self._stopped: set[int] = set()
         self._killed: set[int] = set()
         self._running: set[int] = set()
         self._following: set[int] = set()
         self._has_sent_arm = False
         self.actions: list[Action] = []
-        self._broadcast(SuccessionVerb.PREPARE)
+        self._broadcast(TakeoverVerb.PREPARE)
 
     @property
     def is_withdrawn(self) -> bool:
         """Whether it is aborted and all new servers know that. Dead old servers may then be restarted."""
         return self.step is Step.CALLED_OFF and self._following.issuperset(self._reports)
 
-    def _broadcast(self, verb: SuccessionVerb, after_zxid: int = 0) -> None:
-        self.actions += [TellServer(server, verb, after_zxid) for server in self._reports]
+    def _broadcast(self, verb: TakeoverVerb, after_zxid: int = 0) -> None:
+        self.actions += [CallServer(server, verb, after_zxid) for server in self._reports]
 
     # --- results of actions ---------------------------------------------------------------------------
 
-    def reported(self, server: int, report: SuccessionReport) -> None:
+    def reported(self, server: int, report: ParticipantReport) -> None:
         """Handle a new server's report, in reply to a request or a poll."""
         if self.step is Step.CALLED_OFF:
-            if report.stage is SuccessionStage.FOLLOWING or report.name != self._order.name:
+            if report.stage is TakeoverStage.FOLLOWING or report.name != self._order.name:
                 self._following.add(server)
                 self._release()
             return
@@ -163,7 +163,7 @@ class Takeover:
         if len(reports) == len(self._reports):
             self._advance(reports)
 
-    def _advance(self, reports: Sequence[SuccessionReport]) -> None:
+    def _advance(self, reports: Sequence[ParticipantReport]) -> None:
         """Move to the next step, now that all new servers have reached the awaited stage."""
         if self.step is Step.PREPARING:
             self.step = Step.STOPPING
@@ -175,7 +175,7 @@ class Takeover:
                 return
             self.step = Step.ARMING
             self._has_sent_arm = True
-            self._broadcast(SuccessionVerb.ARM, min(each.barrier_zxid for each in reports))
+            self._broadcast(TakeoverVerb.ARM, min(each.barrier_zxid for each in reports))
         else:
             self.step = Step.KILLING
             self.actions += map(KillVoter, self._held)
@@ -186,7 +186,7 @@ class Takeover:
         self._release()
         if self.step is Step.STOPPING and self._stopped.issuperset(self._held):
             self.step = Step.PASSING
-            self._broadcast(SuccessionVerb.ASK)
+            self._broadcast(TakeoverVerb.ASK)
 
     def killed(self, voter: int) -> None:
         """Record that an Apache server is dead. A held voter must have died while it was stopped."""
@@ -194,7 +194,7 @@ class Takeover:
         voters = 1 + len(self._held)
         if self.step is Step.KILLING and not are_quorum(voters - len(self._killed), voters=voters):
             self.step = Step.ENDING
-            self._broadcast(SuccessionVerb.SUCCEED)
+            self._broadcast(TakeoverVerb.SUCCEED)
             self.actions += map(KillVoter, (*self._others, *sorted(self._running)))
         if self.step is Step.ENDING and self._killed.issuperset((*self._held, *self._others)):
             self.step = Step.DONE
@@ -225,7 +225,7 @@ class Takeover:
         self.step, self.reason = Step.CALLED_OFF, reason
         self.actions = []
         self._release()
-        self._broadcast(SuccessionVerb.WITHDRAW)
+        self._broadcast(TakeoverVerb.WITHDRAW)
 
     def _release(self) -> None:
         """Resume the stopped voters, once the takeover is aborted and no new server is waiting for their death."""

@@ -28,7 +28,7 @@ class Versions(NamedTuple):
         return f"version {self.most}" if self.least == self.most else f"versions {self.least} to {self.most}"
 
 
-class Ability(NamedTuple):
+class VersionSupport(NamedTuple):
     """The versions that a server advertises. With `holds`, it pins the ensemble to its current version."""
 
     versions: Versions
@@ -41,17 +41,17 @@ FIRST: Final = 5
 OVERFLOWING: Final = 6
 """The version from which sequence counters wrap to negative numbers, using CREATE_OVERFLOWING txns."""
 
-SPOKEN: Final = Versions(FIRST, VERSION)
+SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
-ABLE: Final = Ability(SPOKEN)
+DEFAULT_SUPPORT: Final = VersionSupport(SUPPORTED)
 """What a server of this release advertises by default."""
 
-SPOKEN_BEFORE: Final = Versions(FIRST, FIRST)
+SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)
 """The versions of release 0.1.0. Servers can roll back to it while their ensemble's version is among them."""
 
 
-def attainable(now: int, before: int, abilities: Sequence[Ability | None]) -> int:
+def target_version(now: int, before: int, abilities: Sequence[VersionSupport | None]) -> int:
     """Return the version that the ensemble should have: the highest that all members speak, unless one pins it.
 
     If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only

@@ -17,33 +17,33 @@ from typing import Final
 from zkstore.model.zxid import epoch_of
 from zkstore.wire.messages import ENROLLED, FRESH, LinkMessage
 from zkstore.wire.segment import Segment
-from zkstore.wire.versions import Ability
+from zkstore.wire.versions import VersionSupport
 from zkstore.zab import enrolment, own_lines
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
+    CloseLink,
     Committed,
-    Cut,
     DiskEffect,
     Dropped,
     Effect,
-    HangUp,
     Install,
     InstallAll,
     InstallBegin,
     InstallRows,
-    Note,
+    LogLine,
     Promise,
     Replaced,
     RowSlices,
     Send,
+    SetEnsembleId,
     Stop,
+    TruncateLog,
 )
-from zkstore.zab.log_reader import BEGINNING, Point, SegmentChain
+from zkstore.zab.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.zab.membership import Membership, PeerAddress
 from zkstore.zab.settings import DurableState, PeerSettings
-from zkstore.zab.wildcard_hosts import names_place, with_addresses
+from zkstore.zab.wildcard_hosts import has_routable_address, with_addresses
 
 # Every write creates these effects. This is twice as fast as calling the NamedTuple's class.
 _make_send: Final = partial(tuple.__new__, Send)
@@ -86,7 +86,7 @@ class Core:
         self.adopted_epoch = state.adopted_epoch
         self.ensemble_id = state.ensemble_id
         self.enrolment = state.enrolment
-        self.end: Point = (state.last_zxid, state.last_crc)
+        self.end: LogPosition = (state.last_zxid, state.last_crc)
         self.durable = self.end
         self.known_committed = self.committed_zxid = state.committed_zxid
         self.config = config
@@ -98,11 +98,11 @@ class Core:
         self.first_choice: int | None = None
         self.gone: frozenset[int] = frozenset()
         self.established_peers: Set[int] = frozenset()
-        self.abilities: Mapping[int, Ability] = {}
+        self.abilities: Mapping[int, VersionSupport] = {}
         self.is_stopped = False
         self.backlog_bytes = self.znode_count = 0
         self.disk_asked_ms = now_ms
-        self._disk: deque[tuple[DiskEffect, Point | None, int]] = deque()
+        self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
         self._ends: deque[int] = deque()
 
     # --- effects ----------------------------------------------------------------------------------
@@ -113,11 +113,11 @@ class Core:
 
     def close_link(self, link: int, reason: str) -> None:
         """Close a link."""
-        self.effects.append(HangUp(link, reason))
+        self.effects.append(CloseLink(link, reason))
 
     def log(self, text: str) -> None:
         """Write a line to the server's diagnostic log."""
-        self.effects.append(Note(text))
+        self.effects.append(LogLine(text))
 
     def stop(self, invariant: str, zxid: int, text: str) -> None:
         """Stop this peer permanently because an invariant is violated."""
@@ -139,7 +139,7 @@ class Core:
         """Whether the disk queue is empty."""
         return not self._disk
 
-    def _enqueue(self, effect: DiskEffect, point: Point | None = None, size: int = 0) -> None:
+    def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
         if not self._disk:
             self.disk_asked_ms = self.now_ms
         self._disk.append((effect, point, size))
@@ -162,7 +162,7 @@ class Core:
 
     def set_ensemble_id(self, ensemble_id: bytes) -> None:
         """Persist the id of the ensemble that this server belongs to."""
-        self._enqueue(Belong(ensemble_id))
+        self._enqueue(SetEnsembleId(ensemble_id))
 
     def append(self, segment: Segment) -> None:
         """Append a segment to the log. The caller has checked that it follows the current end."""
@@ -170,12 +170,12 @@ class Core:
         self._ends.append(segment.last_zxid)
         self._enqueue(_make_append((segment,)), self.end, len(segment.data))
 
-    def truncate(self, point: Point) -> None:
+    def truncate(self, point: LogPosition) -> None:
         """Truncate the log to the end of a segment."""
         self.end = point
         while self._ends and self._ends[-1] > point[0]:
             self._ends.pop()
-        self._enqueue(Cut(point[0]), point)
+        self._enqueue(TruncateLog(point[0]), point)
 
     def install_begin(self, zxid: int, crc: int, digest: int) -> None:
         """Start installing a snapshot from the leader."""
@@ -189,7 +189,7 @@ class Core:
         """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
         self._enqueue(InstallAll(slices))
 
-    def install(self, point: Point, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
+    def install(self, point: LogPosition, sessions: tuple[tuple[int, int, bytes], ...]) -> None:
         """Finish installing a snapshot. The tree and the log restart at `point`."""
         self.end = point
         self._ends.clear()
@@ -206,7 +206,7 @@ class Core:
             if isinstance(asked, Append):
                 if self.committed_zxid < self.known_committed:
                     self._report_committed()
-            elif isinstance(asked, Cut):
+            elif isinstance(asked, TruncateLog):
                 self._drop(point[0])
             else:
                 self.known_committed = self.committed_zxid = point[0]
@@ -222,7 +222,7 @@ class Core:
             self.promised_epoch = max(self.promised_epoch, asked.epoch)
             if asked.enrols:
                 self.enrolment = ENROLLED
-        elif isinstance(asked, Belong):
+        elif isinstance(asked, SetEnsembleId):
             self.ensemble_id = asked.ensemble_id
 
     def fail(self, effect: DiskEffect) -> None:
@@ -332,7 +332,7 @@ class Core:
         before, self.config = self.config, membership
         self.config_changes += 1
         clients_decide = self.settings.reconfig_enabled
-        if self.local_members and own_lines.are_settled(
+        if self.local_members and own_lines.is_superseded(
             self.local_members, before, membership, clients_decide=clients_decide
         ):
             self.local_members = None
@@ -342,7 +342,7 @@ class Core:
         if not self.config.version:
             self.config = with_addresses(self.config, self.server_id, addresses)
         mine = self.config.by_id.get(self.server_id)
-        if self.local_members is None and mine is not None and not names_place(mine):
+        if self.local_members is None and mine is not None and not has_routable_address(mine):
             self.local_members = self.config  # Peers can now reach this server, so its line must be corrected.
         if self.local_members is not None:
             self.local_members = with_addresses(self.local_members, self.server_id, addresses)

@@ -36,7 +36,7 @@ class Send(NamedTuple):
     message: LinkMessage
 
 
-class HangUp(NamedTuple):
+class CloseLink(NamedTuple):
     """Close a link, and report no further events for it. `reason` is for the diagnostic log."""
 
     link: int
@@ -77,7 +77,7 @@ class Adopt(NamedTuple):
     settles: bool = False
 
 
-class Belong(NamedTuple):
+class SetEnsembleId(NamedTuple):
     """Persist the id of the ensemble that this server belongs to."""
 
     ensemble_id: bytes
@@ -89,7 +89,7 @@ class Append(NamedTuple):
     segment: Segment
 
 
-class Cut(NamedTuple):
+class TruncateLog(NamedTuple):
     """Remove every segment that ends after `zxid` from the log."""
 
     zxid: int
@@ -129,7 +129,9 @@ class Install(NamedTuple):
     sessions: tuple[tuple[int, int, bytes], ...]
 
 
-DiskEffect: TypeAlias = Promise | Adopt | Belong | Append | Cut | InstallBegin | InstallRows | InstallAll | Install
+DiskEffect: TypeAlias = (
+    Promise | Adopt | SetEnsembleId | Append | TruncateLog | InstallBegin | InstallRows | InstallAll | Install
+)
 
 # --- the state machine ----------------------------------------------------------------------------
 
@@ -189,7 +191,7 @@ class Look(NamedTuple):
     reason: str
 
 
-class GoOver(NamedTuple):
+class SetEnsembleVersion(NamedTuple):
     """Record the ensemble's new version where an older release checks it, before any later write.
 
     The log contains, or is about to contain, the switch to this version. For `overflowed_zxid`, see `model.tree`.
@@ -210,7 +212,7 @@ class Relay(NamedTuple):
     message: LinkMessage
 
 
-class Fill(NamedTuple):
+class ProposeNoop(NamedTuple):
     """Propose a no-op txn if there is nothing else to propose, because a server is waiting for the next commit."""
 
 
@@ -220,7 +222,7 @@ class Confirmed(NamedTuple):
     ticket: int
 
 
-class Note(NamedTuple):
+class LogLine(NamedTuple):
     """A line for the server's diagnostic log, such as a step of an election."""
 
     text: str
@@ -238,7 +240,7 @@ Effect: TypeAlias = (
     Gossip
     | Dial
     | Send
-    | HangUp
+    | CloseLink
     | SendSnapshot
     | DiskEffect
     | Learned
@@ -249,9 +251,9 @@ Effect: TypeAlias = (
     | Follow
     | Look
     | Relay
-    | GoOver
-    | Fill
+    | SetEnsembleVersion
+    | ProposeNoop
     | Confirmed
-    | Note
+    | LogLine
     | Stop
 )

@@ -72,7 +72,7 @@ class Decision(NamedTuple):
     reason: str
 
 
-class Voting:
+class FastLeaderElection:
     """One server's election state, like ZooKeeper's FastLeaderElection.
 
     Call `configure` and `start`, then `receive_vote` and `tick` until there is a `decision`. Keep calling

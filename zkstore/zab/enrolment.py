@@ -45,7 +45,7 @@ def declared(enrolment: int, *, is_of_ensemble: bool, has_history: bool) -> int:
     return LEARNING if enrolment == FRESH and is_of_ensemble and has_history else enrolment
 
 
-def why_not(enrolments: Mapping[int, int]) -> str:
+def describe_unenrolled(enrolments: Mapping[int, int]) -> str:
     """Describe which participants cannot vote, and why. Return "" if all of them can."""
     reasons = {
         FRESH: "their data directories were empty",

@@ -11,24 +11,24 @@ from typing import Protocol, TypeAlias
 
 from zkstore.wire.segment import Segment
 
-Point: TypeAlias = tuple[int, int]
+LogPosition: TypeAlias = tuple[int, int]
 """A log position: the (zxid, CRC) at the end of a segment."""
 
-BEGINNING: Point = (0, 0)
+BEGINNING: LogPosition = (0, 0)
 
 
 class SegmentChain(Protocol):
     """The durable log: a chain of segments after `start` (a checkpoint or the beginning), up to `end`."""
 
     @property
-    def start(self) -> Point:
+    def start(self) -> LogPosition:
         """The position just before the first retained segment."""
 
     @property
-    def end(self) -> Point:
+    def end(self) -> LogPosition:
         """The end of the last segment, or `start` if the log is empty."""
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, counting `start`. Return None if `zxid` is before that."""
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:

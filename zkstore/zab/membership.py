@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from zkstore.checksum import crc32
 from zkstore.errors import ConfigError, MemberIdRangeError
 from zkstore.wire.versions import FIRST
-from zkstore.zab.quorums import Grouped, Majority, Quorums
+from zkstore.zab.quorums import Hierarchical, Majority, Quorums
 
 SERVER_ID_MAX: Final = (1 << 63) - 1
 """Operators often derive server ids from machine numbers. Only the last byte fits into a session id."""
@@ -128,7 +128,7 @@ class Membership:
             return Majority(self.voters)
         weights = dict(self.weights)
         groups = tuple(self.voters & set(ids) for _, ids in self.groups)
-        return Grouped(groups, tuple((server_id, weights[server_id]) for server_id in sorted(self.voters)))
+        return Hierarchical(groups, tuple((server_id, weights[server_id]) for server_id in sorted(self.voters)))
 
     def has_quorum(self, ids: Set[int]) -> bool:
         """Return whether these servers form a quorum."""

@@ -18,13 +18,13 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from zkstore.zab.membership import WILDCARDS, Member, Membership
-from zkstore.zab.wildcard_hosts import is_lost, with_addresses
+from zkstore.zab.wildcard_hosts import lacks_routable_address, with_addresses
 
 Addresses: TypeAlias = dict[int, list[tuple[str, int]]]
 """The (host, port) pairs to dial for each server id, in the order in which they are tried."""
 
 
-def are_settled(named: Membership, before: Membership, now: Membership, *, clients_decide: bool) -> bool:
+def is_superseded(named: Membership, before: Membership, now: Membership, *, clients_decide: bool) -> bool:
     """Return whether the local lines stop applying, now that the membership has changed to `now`.
 
     With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines.
@@ -32,10 +32,10 @@ def are_settled(named: Membership, before: Membership, now: Membership, *, clien
     if not now.version:
         return False
     is_news = now.version > before.version
-    return now.has_same_members(named) or (clients_decide and is_news and not is_elsewhere(named, now))
+    return now.has_same_members(named) or (clients_decide and is_news and not all_addresses_differ(named, now))
 
 
-def is_elsewhere(named: Membership, agreed: Membership) -> bool:
+def all_addresses_differ(named: Membership, agreed: Membership) -> bool:
     """Return whether every server's local address differs from its committed one, as after a move or a copy."""
     shared = agreed.by_id.keys() & named.by_id.keys()
     return all(agreed.by_id[one].addresses != named.by_id[one].addresses for one in shared)
@@ -47,7 +47,7 @@ def addresses(named: Membership | None, agreed: Membership, pending: Membership 
     While only some servers have moved, both the old and the new address are tried. Wildcards are skipped.
     """
     sources = [named, pending, agreed]
-    if named is not None and is_elsewhere(named, agreed):
+    if named is not None and all_addresses_differ(named, agreed):
         sources = [named]
     by_server: Addresses = {}
     for source in sources:
@@ -61,10 +61,10 @@ def addresses(named: Membership | None, agreed: Membership, pending: Membership 
     return by_server
 
 
-def with_own_place(named: Membership, server_id: int, agreed: Membership) -> Membership:
+def with_own_address(named: Membership, server_id: int, agreed: Membership) -> Membership:
     """Fill in this server's committed address if its local line has no usable one, unless all servers have moved."""
     mine = agreed.by_id.get(server_id)
-    if mine is None or not is_lost(named, server_id) or is_elsewhere(named, agreed):
+    if mine is None or not lacks_routable_address(named, server_id) or all_addresses_differ(named, agreed):
         return named
     return with_addresses(named, server_id, mine.addresses)
 

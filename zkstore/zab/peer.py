@@ -29,11 +29,11 @@ from zkstore.wire.messages import (
     Vote,
 )
 from zkstore.wire.segment import Segment
-from zkstore.wire.versions import Ability
+from zkstore.wire.versions import VersionSupport
 from zkstore.zab import own_lines
 from zkstore.zab.core import Core
 from zkstore.zab.effects import DiskEffect, Effect, Look, RowSlices
-from zkstore.zab.election import Voting
+from zkstore.zab.election import FastLeaderElection
 from zkstore.zab.leading.handle import Claims
 from zkstore.zab.leading.leader import Leader
 from zkstore.zab.learning.learner import Learner
@@ -78,7 +78,7 @@ class Peer:
     ) -> None:
         self.settings = settings
         self._core = Core(settings, config, state, history, now_ms)
-        self._election = Voting(settings.server_id, settings.election)
+        self._election = FastLeaderElection(settings.server_id, settings.election)
         self._election.configure(config)
         self._config_changes = 0
         self._leader: Leader | None = None
@@ -132,12 +132,12 @@ class Peer:
         self._core.znode_count = count
 
     @property
-    def abilities(self) -> Mapping[int, Ability]:
+    def abilities(self) -> Mapping[int, VersionSupport]:
         """The protocol versions of the other servers by id, set by the owner."""
         return self._core.abilities
 
     @abilities.setter
-    def abilities(self, abilities: Mapping[int, Ability]) -> None:
+    def abilities(self, abilities: Mapping[int, VersionSupport]) -> None:
         self._core.abilities = abilities
 
     @property
@@ -571,7 +571,7 @@ class Peer:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
-        if not own_lines.is_elsewhere(wanted, core.config):
+        if not own_lines.all_addresses_differ(wanted, core.config):
             is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
             if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
                 return

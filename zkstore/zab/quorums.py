@@ -39,7 +39,7 @@ class Majority:
 
 
 @dataclass(frozen=True)
-class Grouped:
+class Hierarchical:
     """ZooKeeper's hierarchical quorums: more than half of the weight in more than half of the groups.
 
     Groups of weight 0 are ignored. `groups` are disjoint sets of voters, and `weights` has a (server id, weight) for

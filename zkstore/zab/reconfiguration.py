@@ -18,7 +18,7 @@ _LEAVING = "leaving servers"
 _DIGITS_MAX = 99  # Python refuses to convert very long digit strings.
 
 
-def changed(
+def apply_incremental(
     current: Membership, joining: str | None, leaving: str | None, *, version: int, voters_min: int = 2
 ) -> Membership:
     """Apply an incremental change: remove the ids in `leaving`, then add or replace the lines in `joining`.
@@ -43,7 +43,7 @@ def changed(
     return _validated(changed, "the change", voters_min)
 
 
-def replaced(new_members: str, *, version: int, voters_min: int = 2) -> Membership:
+def apply_bulk(new_members: str, *, version: int, voters_min: int = 2) -> Membership:
     """Apply a bulk change: a whole configuration, separated by commas or newlines. A version line is ignored.
 
     Raises:

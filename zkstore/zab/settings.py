@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.wire.messages import FRESH
-from zkstore.wire.versions import ABLE, Ability
+from zkstore.wire.versions import DEFAULT_SUPPORT, VersionSupport
 from zkstore.zab.election import ElectionSettings
 from zkstore.zab.membership import Membership
 
@@ -53,7 +53,7 @@ class PeerSettings(NamedTuple):
     local_members: Membership | None = None
     reconfig_enabled: bool = False
     is_standalone: bool = False
-    ability: Ability = ABLE
+    ability: VersionSupport = DEFAULT_SUPPORT
     epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
     election: ElectionSettings = ElectionSettings()
 

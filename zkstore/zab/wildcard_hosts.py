@@ -15,19 +15,19 @@ from zkstore.zab.membership import WILDCARDS, Member, Membership, PeerAddress, i
 _LOOPBACK: Final = "127.0.0.1"
 
 
-def is_place(host: str) -> bool:
+def is_routable(host: str) -> bool:
     """Return whether other machines could reach a server at this host."""
     return host not in WILDCARDS and not is_loopback(host)
 
 
-def names_place(line: Member) -> bool:
+def has_routable_address(line: Member) -> bool:
     """Return whether the line has an address that other machines could reach."""
-    return any(is_place(address.host) for address in line.addresses)
+    return any(is_routable(address.host) for address in line.addresses)
 
 
 def on_one_machine(named: Membership) -> Membership:
     """Replace wildcards with 127.0.0.1 if there are several members and none has a routable address."""
-    if len(named.members) == 1 or any(map(names_place, named.members)):
+    if len(named.members) == 1 or any(map(has_routable_address, named.members)):
         return named
     for member in named.members:
         addresses = [
@@ -37,12 +37,12 @@ def on_one_machine(named: Membership) -> Membership:
     return named
 
 
-def is_lost(named: Membership, server_id: int) -> bool:
+def lacks_routable_address(named: Membership, server_id: int) -> bool:
     """Return whether a server's line fails to say where servers on other machines reach it."""
     line = named.by_id[server_id]
-    if all(is_place(address.host) for address in line.addresses):
+    if all(is_routable(address.host) for address in line.addresses):
         return False
-    return any(address.host in WILDCARDS for address in line.addresses) or any(map(names_place, named.members))
+    return any(address.host in WILDCARDS for address in line.addresses) or any(map(has_routable_address, named.members))
 
 
 def with_addresses(named: Membership, server_id: int, addresses: tuple[PeerAddress, ...]) -> Membership:
@@ -56,10 +56,10 @@ def with_addresses(named: Membership, server_id: int, addresses: tuple[PeerAddre
     )
 
 
-def addresses_in(text: str) -> tuple[PeerAddress, ...]:
+def parse_addresses(text: str) -> tuple[PeerAddress, ...]:
     """Parse the addresses at which a peer says it reaches this server. Invalid or unroutable ones are dropped."""
     try:
         addresses = parse_member(0, text, "").addresses
     except ConfigError:
         return ()
-    return tuple(address for address in addresses if is_place(address.host))
+    return tuple(address for address in addresses if is_routable(address.host))

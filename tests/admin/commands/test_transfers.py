@@ -19,7 +19,7 @@ from tests.admin.recorded_server import RecordedServer
 from tests.exchange.held import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent
-from zkstore.admin.commands.transfers import RateLimit, Restoring
+from zkstore.admin.commands.transfers import RateLimit, RestoreCommand
 from zkstore.configuration.config import Config
 from zkstore.exchange.apache import snapshot_writer
 from zkstore.model import record
@@ -27,7 +27,7 @@ from zkstore.model.acl import digest_id
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.storage.facts import Epochs
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
@@ -160,8 +160,8 @@ async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Pa
         yield b"junk"
 
     view = RecordedServer(settings=Config(data_dir=tmp_path))
-    restoring, request = Restoring(view), Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")
-    answers = [await restoring.handle(request, Rights(view, request)) for _ in range(2)]
+    restoring, request = RestoreCommand(view), Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")
+    answers = [await restoring.handle(request, HttpRights(view, request)) for _ in range(2)]
     assert [each.status for each in answers] == [400, 429]
     told = answers[1].content
     assert isinstance(told, Iterator)

@@ -17,7 +17,7 @@ from tests.admin.metrics.names import DRAWN, FURTHER, OF_BEANS
 from tests.server.test_view import World
 from tools.harness.raw_client import RawClient, create, get_data, greeting, set_data
 from zkstore.admin.metrics.exposition import text
-from zkstore.admin.metrics.process import Process
+from zkstore.admin.metrics.process import ProcessMetrics
 from zkstore.server.metrics.metric import COUNTER
 from zkstore.server.metrics.reading import for_prometheus
 from zkstore.server.metrics.table import SECTIONS
@@ -40,7 +40,7 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 
 def scrape(world: World) -> dict[str, Family]:
-    exposed = text(for_prometheus(world.view), Process(None)).decode()
+    exposed = text(for_prometheus(world.view), ProcessMetrics(None)).decode()
     return {family.name: family for family in text_string_to_metric_families(exposed)}
 
 
@@ -60,7 +60,9 @@ def test_a_server_that_goes_on_does_not_look_restarted(world: World) -> None:
 
 
 def test_every_name_that_others_ask_for_has_a_series(world: World) -> None:
-    samples = set(re.findall(r"^(\w+)[ {]", text(for_prometheus(world.view), Process(None)).decode(), re.MULTILINE))
+    samples = set(
+        re.findall(r"^(\w+)[ {]", text(for_prometheus(world.view), ProcessMetrics(None)).decode(), re.MULTILINE)
+    )
     of_an_ensemble = {"ack_latency", "learner_handler_qp_size", "learner_handler_qp_time_ms"}
     of_traffic = {"read_per_namespace", "write_per_namespace"}
     asked = {*DRAWN, *FURTHER, *OF_BEANS} - of_an_ensemble - of_traffic
@@ -88,7 +90,7 @@ def test_a_name_stands_in_one_table_only() -> None:
 
 def test_counters_go_by_the_names_of_old_and_of_new_releases(world: World) -> None:
     world.replica.figures.note_quota("/app/queue")
-    exposed = text(for_prometheus(world.view), Process(None)).decode()
+    exposed = text(for_prometheus(world.view), ProcessMetrics(None)).decode()
     assert '\nquota_exceeded_error_per_namespace{key="app"} 1.0\n' in exposed
     for metric in (metric for section in SECTIONS.values() for metric in section if metric.kind == COUNTER):
         name = metric.name.removesuffix("_total")
@@ -131,7 +133,7 @@ def test_names_of_znodes_stay_text_in_labels(world: World, name: str) -> None:
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool, of Debian's package prometheus")
 def test_promtool_reads_it_and_complains_of_zookeepers_names_alone(world: World) -> None:
-    exposed = text(for_prometheus(world.view), Process(None))
+    exposed = text(for_prometheus(world.view), ProcessMetrics(None))
     done = subprocess.run(["promtool", "check", "metrics"], input=exposed, capture_output=True, check=False)
     complaints = done.stderr.decode().splitlines()
     assert done.returncode in (0, 3), complaints

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from zkstore.cli.inspect.screen import bar, duration_text, hex_lines, path_text, preview, size_text, table
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_data_on_a_line(data: bytes | None, shown: str) -> None:
 @settings(deadline=None)
 @given(st.binary(max_size=400))
 def test_no_data_disturbs_a_terminal(data: bytes) -> None:
-    assert on_a_line(preview(data)) == preview(data)
+    assert escape_line(preview(data)) == preview(data)
     assert path_text(data).isprintable() or not path_text(data).isascii()
     assert all(line.isprintable() for line in hex_lines(data))
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.client.recipes.contenders import blocker_of, in_order, new_prefix
-from zkstore.client.recipes.shapes import holder_count, places_of
+from zkstore.client.recipes.shapes import holder_count, parse_contenders
 
 MAX = 2**31 - 1
 
@@ -32,21 +32,21 @@ async def test_the_oldest_contender_is_first_whatever_the_counter_does(sequences
 
 
 def test_other_children_are_no_contenders() -> None:
-    assert places_of(["1234567890", "job-0000000001", "a__lock__12", "a__lock__0000000001x"]) == []
+    assert parse_contenders(["1234567890", "job-0000000001", "a__lock__12", "a__lock__0000000001x"]) == []
 
 
 def test_a_lease_waits_for_one_that_disagrees_although_a_lease_is_free() -> None:
-    first, odd, own = places_of(["a__lease3__0000000001", "b__lease5__0000000002", "c__lease3__0000000003"])
+    first, odd, own = parse_contenders(["a__lease3__0000000001", "b__lease5__0000000002", "c__lease3__0000000003"])
     assert (blocker_of(own, [first]), blocker_of(own, [first, odd])) == (None, odd)
 
 
 @given(st.lists(st.sampled_from(["__lock__", "-lock-", "__rlock__", "__lease1__", "__lease3__"]), max_size=6))
 def test_those_shown_as_holders_are_those_that_nobody_blocks(marks: list[str]) -> None:
-    line = places_of(f"a{mark}{number:010d}" for number, mark in enumerate(marks))
+    line = parse_contenders(f"a{mark}{number:010d}" for number, mark in enumerate(marks))
     free = [place for at, place in enumerate(line) if blocker_of(place, line[:at]) is None]
     assert line[: holder_count(line)] == free
 
 
 def test_our_locks_do_not_wait_for_names_that_are_only_shown() -> None:
     names = ["_c_a-latch-0000000001", "n_0000000002"]
-    assert (places_of(names), len(places_of(names, of_any_client=True))) == ([], 2)
+    assert (parse_contenders(names), len(parse_contenders(names, of_any_client=True))) == ([], 2)

@@ -228,7 +228,7 @@ def test_the_path_need_not_exist_and_a_watch_of_it_does_no_harm(address: str) ->
 def test_watches_seek_a_quiet_moment_only_while_few_znodes_change(
     address: str, changing: int, passes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    paths, read_due, done = [f"/{number}" for number in range(changing)], mirror_sources._Watching._read_due, count()
+    paths, read_due, done = [f"/{number}" for number in range(changing)], mirror_sources._WatchSource._read_due, count()
 
     async def main() -> None:
         async def read_and_be_overtaken(source: Any) -> None:
@@ -245,7 +245,7 @@ def test_watches_seek_a_quiet_moment_only_while_few_znodes_change(
             for path in paths:
                 multi.create(path)
             await multi.commit()
-            monkeypatch.setattr(mirror_sources._Watching, "_read_due", read_and_be_overtaken)
+            monkeypatch.setattr(mirror_sources._WatchSource, "_read_due", read_and_be_overtaken)
             async with reader.mirror("/") as mirror:
                 assert (next(done), len(mirror), mirror.is_of_one_moment) == (passes, changing + 1, False)
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from zkstore.client.recipes.shapes import look_at, may_take_part
+from zkstore.client.recipes.shapes import detect, may_be_participant
 from zkstore.model.stat import Stat
 
 LEASE = "0123456789abcdef" * 2
@@ -31,9 +31,9 @@ class Znodes:
 
 
 def seen(path: str, znodes: Znodes) -> tuple[str, str, str]:
-    use = look_at(path, znodes)
+    use = detect(path, znodes)
     assert use is not None
-    assert all(may_take_part(each.path, znodes.znodes[each.path][0]) for each in use.participants)
+    assert all(may_be_participant(each.path, znodes.znodes[each.path][0]) for each in use.participants)
     return use.recipe, use.style, ", ".join(f"{each.name} {each.state}" for each in use.participants)
 
 
@@ -82,4 +82,4 @@ def test_a_service_is_found_beside_data_that_is_no_instance() -> None:
 
 def test_settings_and_queues_are_not_mistaken_for_recipes() -> None:
     znodes = {"/a/db": b'{"host": "db", "port": 5432}', "/a/write-0000000001": b"", f"/a/{LEASE}": b""}
-    assert look_at("/a", Znodes(znodes, are_ephemeral=False)) is None
+    assert detect("/a", Znodes(znodes, are_ephemeral=False)) is None

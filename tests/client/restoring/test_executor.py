@@ -268,7 +268,7 @@ async def test_a_znode_that_is_somebody_elses_is_opened_to_nobody_but_the_writer
             await live.client.add_auth("digest", user)
         meanwhile = []
         plan = new(a=znode(theirs), a_b=znode(theirs))
-        await executor.carry_out(live.client, plan, lambda _: meanwhile.append(acl_of(live.view.records()[b"/a"])))
+        await executor.execute(live.client, plan, lambda _: meanwhile.append(acl_of(live.view.records()[b"/a"])))
         writer = ("digest", acls.digest_id(user)) if user else ("ip", "127.0.0.1")
         assert meanwhile == [(*theirs, Acl(planner.OPENING_PERMS, *writer))]
         assert seen(live, "/a") == {b"": (b"", theirs, 1), b"/b": (b"", theirs, 0)}
@@ -278,16 +278,16 @@ async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_p
     async with live_page(tmp_path / "data") as live:
         await live.client.create("/a", acl=READERS)
         with pytest.raises(NoAuthError):
-            await executor.carry_out(live.client, new(a_b=znode()))
+            await executor.execute(live.client, new(a_b=znode()))
         record = await subtrees.record(live.client, "/a")
         plan = planner.plan([RecordChange(b"/a", record, record), RecordChange(b"/a/b", None, znode())])
-        await executor.carry_out(live.client, plan)
+        await executor.execute(live.client, plan)
         assert seen(live, "/a") == {b"": (b"", READERS, 1), b"/b": (b"", acls.OPEN_ACL, 0)}
 
 
 async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data") as live:
-        [warning] = await executor.carry_out(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
+        [warning] = await executor.execute(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
         assert warning.startswith("sequential names below /a do not continue at 11: that takes 11 creates and deletes")
         assert await live.client.create("/b/", sequential=True) == "/b/0000000010"
 
@@ -296,7 +296,7 @@ async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None
 async def test_a_znode_that_no_request_can_carry_is_named_with_what_was_done(tmp_path: Path) -> None:
     async with live_page(tmp_path / "data", frame_bytes_max=LIMIT) as live, connect(f"127.0.0.1:{live.port}") as client:
         with pytest.raises(ZkStoreError, match=r"at the write of /a/b, which has about 30,0.* Raise jute") as failed:
-            await executor.carry_out(client, new(a=znode(), a_b=znode(data=b"x" * 30_000)))
+            await executor.execute(client, new(a=znode(), a_b=znode(data=b"x" * 30_000)))
         assert "(at least 1 of 2). Run it again" in failed.value.__notes__[0]
 
 
@@ -311,7 +311,7 @@ async def test_a_transaction_whose_answer_is_lost_is_not_made_twice(
 
     monkeypatch.setattr(executor, "_send", lose_answer)
     async with live_page(tmp_path / "data") as live:
-        await executor.carry_out(live.client, new(a=znode(), a_b=znode()))
+        await executor.execute(live.client, new(a=znode(), a_b=znode()))
         assert await live.client.children("/a") == ["b"]
 
 

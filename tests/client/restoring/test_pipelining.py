@@ -24,7 +24,7 @@ async def test_answers_come_in_the_order_of_the_paths_however_long_each_takes(
         under_way -= 1
         return int(path[1:])
 
-    assert [found async for found in pipelining.answers(paths, ask)] == list(zip(paths, range(200), strict=True))
+    assert [found async for found in pipelining.pipelined(paths, ask)] == list(zip(paths, range(200), strict=True))
     assert 1 < most < 200
 
 
@@ -39,6 +39,6 @@ async def test_the_error_of_the_first_path_that_fails_is_raised_alone(autojump_c
 
     found = []
     with pytest.raises(NoAuthError):
-        async for path, _ in pipelining.answers(["/a", "/late", "/soon"], ask):
+        async for path, _ in pipelining.pipelined(["/a", "/late", "/soon"], ask):
             found.append(path)
     assert found == ["/a"]

@@ -13,7 +13,7 @@ import trio
 
 from zkstore.client import Client, SessionState, Watch
 from zkstore.client.hosts import Address
-from zkstore.client.session.frames import ReceivedFrames
+from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import AuthFailedError, ConnectionLossError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.stat import Stat
@@ -493,7 +493,7 @@ async def test_frames_may_arrive_in_any_pieces(server: Any, connect: Connect, au
 
 
 async def test_an_answer_may_be_as_long_as_the_servers_znodes() -> None:
-    frames = ReceivedFrames()
+    frames = FrameBuffer()
     assert frames.add(jute.buffer(b"hello")) == [b"hello"]
     assert frames.add((1 << 30).to_bytes(4, "big") + b"its begin") == []
 

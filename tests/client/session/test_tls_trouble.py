@@ -38,7 +38,7 @@ class Sides:
                 if each is calling:
                     broken = ConnectionError()
                     broken.__cause__ = error  # as trio hands it on
-                    return tls_trouble.of(broken)
+                    return tls_trouble.explain(broken)
         return None
 
 
@@ -68,5 +68,5 @@ def test_what_the_server_has_against_ours_is_named(sides: Sides) -> None:
 
 
 def test_what_is_not_about_tls_is_not_blamed_on_it() -> None:
-    assert tls_trouble.of(ConnectionRefusedError()) is None
-    assert "this port does not use TLS" in str(tls_trouble.of(ssl.SSLEOFError()))
+    assert tls_trouble.explain(ConnectionRefusedError()) is None
+    assert "this port does not use TLS" in str(tls_trouble.explain(ssl.SSLEOFError()))

@@ -186,7 +186,7 @@ def test_whatever_an_entry_holds_is_applied_or_refused(
     )
     try:
         tree = recovered(root).tree
-        conversion.settle(tree, 2)
+        conversion.clean_up(tree, 2)
         assert len(list(conversion.records(tree, lambda _: None))) > 3
     except StorageError as error:
         assert "log.1" in str(error) or "children of" in str(error)
@@ -205,7 +205,7 @@ def test_whatever_a_snapshot_holds_is_loaded_or_refused(
     root = written.place(tmp_path_factory.mktemp("noise"), {"snapshot.14": content})
     try:
         tree = recovered(root).tree
-        conversion.settle(tree, 20)
+        conversion.clean_up(tree, 20)
         assert len(list(conversion.records(tree, lambda _: None))) > 3
     except StorageError as error:
         assert "snapshot.14" in str(error) or "children of" in str(error) or "the ACL of" in str(error)
@@ -367,7 +367,7 @@ def test_a_directory_of_3_4_becomes_one_of_today(tmp_path: Path) -> None:
     ]
     root = written.place(tmp_path, {"snapshot.0": written.snapshot(), "log.100000001": written.log(bodies)})
     found = recovered(root)
-    conversion.settle(found.tree, found.zxid)
+    conversion.clean_up(found.tree, found.zxid)
     records = dict(conversion.records(found.tree, lambda _: None))
     assert sorted(records) == [b"/", b"/p", b"/zookeeper", b"/zookeeper/config", b"/zookeeper/quota"]
     assert found.tree.sessions == {}

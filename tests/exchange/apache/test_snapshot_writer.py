@@ -31,7 +31,7 @@ def test_a_tree_comes_back_from_a_written_snapshot(
     server = Server(seed)
     server.run(count)
     tree = copied(server.trees[-1])
-    conversion.settle(tree, count)
+    conversion.clean_up(tree, count)
     sessions = conversion.sessions(tree)
     ours = loaded(records_of(tree), sessions, count)
     assert Tree.load(ours.records.items(), sessions, count, ours.digest).digest == ours.digest

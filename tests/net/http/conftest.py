@@ -10,13 +10,13 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from zkstore.net.http.connection import Bounds, Caller, HttpConnection
+from zkstore.net.http.connection import Caller, ConnectionLimits, HttpConnection
 from zkstore.net.http.memory import Lender
 from zkstore.net.http.messages import Handler
 from zkstore.net.http.slots import Slots
 
 CALLER = Caller("127.0.0.1")
-BOUNDS = Bounds(idle_s=30, age_s=600, head_bytes=4096)
+BOUNDS = ConnectionLimits(idle_s=30, age_s=600, head_bytes=4096)
 
 
 class Client:

@@ -116,7 +116,9 @@ async def test_a_long_answer_is_made_while_it_is_sent(dial: Dial) -> None:
                 yield number
 
         pairs = (('a\n"\udcff', ["Zoë"]) for _ in range(2))
-        return json_text.long_response({"numbers": numbers(), "pairs": json_text.Entries(pairs), "none": None}, 200, {})
+        return json_text.streamed_response(
+            {"numbers": numbers(), "pairs": json_text.Entries(pairs), "none": None}, 200, {}
+        )
 
     client = dial(count)
     await client.say(b"GET / HTTP/1.1\r\nHost: a\r\n" + LAST)
@@ -148,7 +150,7 @@ async def test_an_answer_that_fails_on_its_way_is_seen_to_be_cut_off(dial: Dial)
 
 
 async def ticking(_: Request) -> Response:
-    async def feed(send: events.Give) -> None:
+    async def feed(send: events.Emit) -> None:
         for number in range(1000):
             await send(ServerSentEvent(f"tick\r\n{number}", name="tick\n", id=str(number)))
             await trio.sleep(25)
@@ -171,7 +173,7 @@ async def test_events_end_when_their_client_has_gone(dial: Dial, autojump_clock:
     has_begun, has_ended = trio.Event(), trio.Event()
 
     async def listen(_: Request) -> Response:
-        async def feed(_: events.Give) -> None:
+        async def feed(_: events.Emit) -> None:
             has_begun.set()
             try:
                 await trio.sleep_forever()

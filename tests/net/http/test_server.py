@@ -18,7 +18,7 @@ from tests.authority import Authority
 from tests.waiting import DEADLINE_S
 from zkstore.net.certificates import Certificates, TlsSettings
 from zkstore.net.http import events, json_text
-from zkstore.net.http.connection import Bounds
+from zkstore.net.http.connection import ConnectionLimits
 from zkstore.net.http.events import ServerSentEvent
 from zkstore.net.http.messages import HTML, Request, Response, Send
 from zkstore.net.http.routes import Route, Routes
@@ -178,7 +178,7 @@ async def test_a_mistake_costs_one_answer_and_one_line(caplog: pytest.LogCapture
 async def test_events_have_an_orderly_end_when_the_server_stops() -> None:
     has_told, heard = trio.Event(), []
 
-    async def feed(give: events.Give) -> None:
+    async def feed(give: events.Emit) -> None:
         await give(ServerSentEvent("hello"))
         has_told.set()
         await trio.sleep_forever()
@@ -236,7 +236,7 @@ async def test_who_does_not_finish_the_handshake_in_time_is_hung_up_on_without_a
 ) -> None:
     certificates = Certificates(TlsSettings(authority.server_file, client_auth=ClientAuth.NONE))
     async with (
-        serving(Encryption.TLS, certificates=certificates, bounds=Bounds(idle_s=0.05)) as port,
+        serving(Encryption.TLS, certificates=certificates, bounds=ConnectionLimits(idle_s=0.05)) as port,
         await trio.open_tcp_stream("127.0.0.1", port) as caller,
     ):
         await caller.send_all(b"\x16")

@@ -14,18 +14,18 @@ from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import (
     GOSSIP,
     LINK,
-    Answer,
     FrameReader,
     Hello,
-    decode_answer,
+    HelloReply,
     decode_hello,
-    encode_answer,
+    decode_hello_reply,
     encode_hello,
+    encode_hello_reply,
     frames_of,
     urgent_frame,
 )
 from zkstore.wire.messages import VERSION
-from zkstore.wire.versions import SPOKEN
+from zkstore.wire.versions import SUPPORTED
 
 _PART = limits.PEER_PART_BYTES_MAX
 _BODIES = st.lists(st.integers(1, 3 * _PART).map(bytes) | st.binary(min_size=1, max_size=50), max_size=8)
@@ -116,13 +116,13 @@ def test_a_hello_survives_the_wire(
 ) -> None:
     hello = Hello(VERSION, purpose, sender, receiver, ensemble_id, tuple(addresses))
     assert decode_hello(encode_hello(hello)) == hello
-    assert len(encode_hello(hello)) <= limits.PEER_HELLO_BYTES_MAX
+    assert len(encode_hello(hello)) <= limits.PEER_HANDSHAKE_BYTES_MAX
 
 
 @given(_IDS, _ENSEMBLES, st.text(max_size=60))
 def test_an_answer_survives_the_wire(sender: int, ensemble_id: bytes, refusal: str) -> None:
-    answer = Answer(VERSION, sender, ensemble_id, refusal)
-    assert decode_answer(encode_answer(answer)) == answer
+    answer = HelloReply(VERSION, sender, ensemble_id, refusal)
+    assert decode_hello_reply(encode_hello_reply(answer)) == answer
 
 
 @pytest.mark.parametrize(
@@ -147,7 +147,7 @@ def test_an_introduction_that_makes_no_sense_is_refused(fields: object) -> None:
     with pytest.raises(ProtocolError):
         decode_hello(body)
     with pytest.raises(ProtocolError):
-        decode_answer(body)
+        decode_hello_reply(body)
 
 
 @pytest.mark.parametrize("address", [["h"], ["", 1], ["h", 0], ["h", 70_000], [1, 1], ["h" * 300, 1], "h:1"])
@@ -158,5 +158,5 @@ def test_an_address_that_makes_no_sense_is_refused(address: object) -> None:
 
 
 def test_another_version_is_named_whatever_its_introduction_looks_like() -> None:
-    with pytest.raises(ProtocolError, match=f"version 9 of the servers' protocol, this server {SPOKEN};"):
+    with pytest.raises(ProtocolError, match=f"version 9 of the servers' protocol, this server {SUPPORTED};"):
         decode_hello(msgpack.packb(["zkstore peer", 9, {"anything": "else"}]))

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from zkstore.errors import ProtocolError
-from zkstore.net.peers.frames import GOSSIP, Answer, Hello
-from zkstore.net.peers.greeting import Greeting
+from zkstore.net.peers.frames import GOSSIP, Hello, HelloReply
+from zkstore.net.peers.greeting import PeerAdmission
 from zkstore.wire.messages import VERSION
 
 
-def _greeting(*members: int) -> Greeting:
-    return Greeting(1, lambda server_id: server_id in members)
+def _greeting(*members: int) -> PeerAdmission:
+    return PeerAdmission(1, lambda server_id: server_id in members)
 
 
-def _answer(sender: int, refusal: str = "", ensemble_id: bytes = b"") -> Answer:
-    return Answer(VERSION, sender, ensemble_id, refusal)
+def _answer(sender: int, refusal: str = "", ensemble_id: bytes = b"") -> HelloReply:
+    return HelloReply(VERSION, sender, ensemble_id, refusal)
 
 
 def test_the_answer_of_who_was_wanted_is_taken() -> None:
@@ -30,7 +30,7 @@ def test_the_answer_of_who_was_wanted_is_taken() -> None:
         (_answer(2, ensemble_id=bytes(16)), r"^server 2 belongs to ensemble 0{32}, this one to 65"),
     ],
 )
-def test_any_other_answer_is_complained_about(answer: Answer, complaint: str) -> None:
+def test_any_other_answer_is_complained_about(answer: HelloReply, complaint: str) -> None:
     greeting = _greeting(2, 3)
     greeting.ensemble_id = b"e" * 16
     with pytest.raises(ProtocolError, match=complaint):

@@ -10,7 +10,7 @@ import pytest
 
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.frames import LINK
-from zkstore.net.peers.log import PeerLog, ReachLog
+from zkstore.net.peers.log import PeerLog, ReachabilityLog
 
 LOGGER = logging.getLogger("test")
 REFUSED = OSError("connection refused")
@@ -93,7 +93,7 @@ class Story:
         caplog.set_level(logging.INFO)
         self.now_s = 0.0
         self._caplog = caplog
-        self.reach = ReachLog(PeerLog(LOGGER, lambda: self.now_s), LOGGER, lambda: self.now_s)
+        self.reach = ReachabilityLog(PeerLog(LOGGER, lambda: self.now_s), LOGGER, lambda: self.now_s)
 
     def miss(self, *times_s: float) -> list[str]:
         """Dials that fail; what the log has to say."""

@@ -15,15 +15,15 @@ from zkstore import limits
 from zkstore.net.peers.frames import (
     GOSSIP,
     LINK,
-    Answer,
     FrameReader,
     Hello,
-    decode_answer,
+    HelloReply,
     decode_fields,
     decode_hello,
-    encode_answer,
+    decode_hello_reply,
     encode_fields,
     encode_hello,
+    encode_hello_reply,
     frames_of,
 )
 from zkstore.net.peers.proof import DIALLED, WAS_DIALLED, EnsembleSecret
@@ -129,7 +129,7 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
             ):
                 stranger = await Stranger(ensemble, 1).say(framed(said, message_codec.encode(join(sender))))
                 [answer] = stranger.hear()
-                assert "gives no proof that it belongs to this ensemble" in decode_answer(answer).refusal
+                assert "gives no proof that it belongs to this ensemble" in decode_hello_reply(answer).refusal
                 assert stranger.is_hung_up_on()
                 stranger.close()
         assert ensemble[1].links == []
@@ -154,7 +154,7 @@ async def test_a_stranger_without_the_secret_gets_no_further(mock_clock: MockClo
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         stranger = await Stranger(ensemble, 1).say(framed(hello_of(2)))
         [answer] = stranger.hear()
-        assert decode_answer(answer).refusal == ""
+        assert decode_hello_reply(answer).refusal == ""
         await stranger.say(framed(second, message_codec.encode(join(2))))
         [last] = stranger.hear()
         assert b"proof\xc4" not in last, "it proves nothing to who has proved nothing"
@@ -195,7 +195,7 @@ class Impostor:
     def __init__(self) -> None:
         self._listening = socket.create_server(("127.0.0.1", 0))
         self.address = self._listening.getsockname()
-        self._reader = FrameReader(limits.PEER_HELLO_BYTES_MAX)
+        self._reader = FrameReader(limits.PEER_HANDSHAKE_BYTES_MAX)
 
     def take_call(self) -> bytes:
         """The first words of the one who has dialled."""
@@ -231,7 +231,7 @@ async def test_a_proof_that_a_server_gave_is_none_of_the_other_side_s(
     async with ensemble_of(server(1, *SECRET.texts)) as ensemble:
         impostor = Impostor()
         await _be_dialled(ensemble, impostor)
-        impostor.say(encode_answer(Answer(VERSION, 2, b"", "", {"nonce": bytes(32)})))
+        impostor.say(encode_hello_reply(HelloReply(VERSION, 2, b"", "", {"nonce": bytes(32)})))
         await ensemble.settle()
         [its_own] = decode_fields(impostor.hear())["proofs"]
         impostor.say(encode_fields({"proof": its_own, "refusal": ""}))
@@ -262,7 +262,7 @@ async def test_who_answers_without_proof_is_told_nothing(
         impostor = Impostor()
         await _be_dialled(ensemble, impostor)
         ensemble.tell(1, 2, vote(1))
-        impostor.say(encode_answer(Answer(VERSION, 2, b"e" * 16, "")))
+        impostor.say(encode_hello_reply(HelloReply(VERSION, 2, b"e" * 16, "")))
         await ensemble.settle()
         assert impostor.hear() == b""
         assert ensemble[1].port.admission.elders == set()
@@ -287,7 +287,7 @@ async def test_who_falls_silent_before_the_proof_is_disconnected(
 
 async def test_strangers_who_have_not_proved_themselves_make_way(mock_clock: MockClock) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
-        crowd = [Stranger(ensemble, 1) for _ in range(limits.PEER_STRANGERS_MAX + 1)]
+        crowd = [Stranger(ensemble, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 1)]
         for stranger in crowd:
             await stranger.say(framed(hello_of(2)))
         assert crowd[0].is_hung_up_on()
@@ -302,5 +302,5 @@ async def test_what_a_later_version_adds_to_an_introduction_is_passed_over() -> 
     assert decode_hello(encode_hello(hello)) == hello
     nowhere = hello._replace(addresses=())
     assert decode_hello(encode_hello(nowhere)) == nowhere
-    answer = Answer(VERSION, 2, b"", "", said)
-    assert decode_answer(encode_answer(answer)) == answer
+    answer = HelloReply(VERSION, 2, b"", "", said)
+    assert decode_hello_reply(encode_hello_reply(answer)) == answer

@@ -14,7 +14,7 @@ from tests.authority import Authority
 from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, vote, warnings_in
 from zkstore import limits
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import PEERS_NAMES, Certificates, TlsSettings
+from zkstore.net.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.net.listeners import Encryption
 from zkstore.wire.messages import PROPOSE, Propose
 
@@ -33,7 +33,7 @@ def stranger_authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 def certificates(authority: Authority, certificate: Path | None = None, **options: Any) -> Certificates:
     settings = TlsSettings(
-        certificate or authority.server_file, ca_file=authority.ca_file, names=PEERS_NAMES, **options
+        certificate or authority.server_file, ca_file=authority.ca_file, names=PEER_SETTING_NAMES, **options
     )
     return Certificates(settings, dials=True)
 
@@ -80,7 +80,7 @@ async def test_who_has_a_certificate_of_another_authority_is_not_let_in(
     authority: Authority, stranger_authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     forged = Certificates(
-        TlsSettings(stranger_authority.server_file, ca_file=authority.ca_file, names=PEERS_NAMES), dials=True
+        TlsSettings(stranger_authority.server_file, ca_file=authority.ca_file, names=PEER_SETTING_NAMES), dials=True
     )
     async with ensemble_of(server(1, certificates(authority)), server(2, forged)) as ensemble:
         ensemble[2].port.dial(-1, 1)
@@ -192,7 +192,7 @@ async def test_complaints_name_the_settings_of_servers(authority: Authority, tmp
     with pytest.raises(ConfigError, match=rf"^ssl\.quorum\.keyStore\.location={missing}: no such file"):
         certificates(authority, missing)
     with pytest.raises(ConfigError, match=r"^ssl\.quorum\.clientAuth=need needs ssl\.quorum\.trustStore\.location"):
-        Certificates(TlsSettings(authority.server_file, names=PEERS_NAMES), dials=True)
+        Certificates(TlsSettings(authority.server_file, names=PEER_SETTING_NAMES), dials=True)
     with pytest.raises(ConfigError, match=r"give ssl.quorum.keyStore.password, or ssl.quorum.keyStore.passwordPath"):
         certificates(authority, authority.client("sealed", password="hunter2"))
 

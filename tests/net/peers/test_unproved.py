@@ -13,8 +13,8 @@ from trio.testing import MockClock
 from tests.net.peers.ensemble import Ensemble, Server, Stranger, commit, ensemble_of, join, vote, warnings_in
 from zkstore import limits
 from zkstore.net.peers.connection import PeerConnection
-from zkstore.net.peers.frames import GOSSIP, LINK, Hello, decode_answer, encode_hello, frames_of, urgent_frame
-from zkstore.net.peers.links import Strangers
+from zkstore.net.peers.frames import GOSSIP, LINK, Hello, decode_hello_reply, encode_hello, frames_of, urgent_frame
+from zkstore.net.peers.links import PendingConnections
 from zkstore.wire import message_codec
 from zkstore.wire.messages import PONG, PROPOSE, VERSION, Pong, Propose
 
@@ -63,7 +63,7 @@ async def test_a_stranger_is_disconnected_with_one_line(
 async def test_who_is_refused_is_told_why(three: Ensemble) -> None:
     stranger = await Stranger(three, 1).say(_hello(sender=9))
     [answer] = stranger.hear()
-    assert decode_answer(answer).refusal == "server 9 is not a member of this ensemble"
+    assert decode_hello_reply(answer).refusal == "server 9 is not a member of this ensemble"
     stranger.close()
 
 
@@ -157,7 +157,7 @@ async def test_what_overtakes_may_stand_between_the_parts_of_another_message(thr
 
 
 async def test_a_crowd_of_strangers_keeps_no_member_out(three: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
-    crowd = [Stranger(three, 1) for _ in range(limits.PEER_STRANGERS_MAX + 5)]
+    crowd = [Stranger(three, 1) for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX + 5)]
     await three.settle()
     assert all(stranger.is_hung_up_on() for stranger in crowd[:5])
     assert not any(stranger.is_hung_up_on(0) for stranger in crowd[5:])
@@ -209,7 +209,7 @@ async def test_no_bytes_of_a_member_raise_anything(three: Ensemble, purpose: str
 
 
 async def test_the_oldest_of_the_busiest_address_makes_way() -> None:
-    strangers = Strangers()
+    strangers = PendingConnections()
     with socket.socket() as any_socket:
 
         def stranger(host: str) -> PeerConnection:
@@ -217,7 +217,7 @@ async def test_the_oldest_of_the_busiest_address_makes_way() -> None:
 
         lone = stranger("10.0.0.1")
         assert strangers.add(lone) is None
-        crowd = [stranger("10.0.0.2") for _ in range(limits.PEER_STRANGERS_MAX)]
+        crowd = [stranger("10.0.0.2") for _ in range(limits.PEER_PENDING_HANDSHAKES_MAX)]
         assert [strangers.add(each) for each in crowd] == [None] * (len(crowd) - 1) + [crowd[0]]
         strangers.remove(crowd[0])
         strangers.remove(crowd[1])

@@ -8,24 +8,26 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkstore.errors import ProtocolError
-from zkstore.net.peers.frames import LINK, Answer, Hello, decode_answer, encode_answer, encode_hello
-from zkstore.net.peers.greeting import Greeting
-from zkstore.net.peers.introduction import Answering, Calling
+from zkstore.net.peers.frames import LINK, Hello, HelloReply, decode_hello_reply, encode_hello, encode_hello_reply
+from zkstore.net.peers.greeting import PeerAdmission
+from zkstore.net.peers.introduction import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.proof import EnsembleSecret
-from zkstore.wire.versions import Ability, Versions
+from zkstore.wire.versions import Versions, VersionSupport
 
 SECRET = EnsembleSecret(("a secret that is long enough",))
 OLD, NEW = Versions(5, 5), Versions(5, 6)
 RANGES = st.tuples(st.integers(1, 9), st.integers(0, 4)).map(lambda pair: Versions(pair[0], sum(pair)))
 
 
-def greeting(server_id: int, versions: Versions, secret: EnsembleSecret | None = None, holds: bool = False) -> Greeting:
-    return Greeting(server_id, lambda server_id: server_id in (1, 2), secret, Ability(versions, holds))
+def greeting(
+    server_id: int, versions: Versions, secret: EnsembleSecret | None = None, holds: bool = False
+) -> PeerAdmission:
+    return PeerAdmission(server_id, lambda server_id: server_id in (1, 2), secret, VersionSupport(versions, holds))
 
 
-def meet(dialler: Greeting, dialled: Greeting, change: bytes = b"", into: bytes = b"") -> str:
+def meet(dialler: PeerAdmission, dialled: PeerAdmission, change: bytes = b"", into: bytes = b"") -> str:
     """Server 1 dials server 2, and whoever stands between them changes `change` into `into`; why they part, or ""."""
-    calling, answering = Calling(dialler, LINK, 2), Answering(dialled)
+    calling, answering = OutgoingHandshake(dialler, LINK, 2), IncomingHandshake(dialled)
     said: bytes | None = calling.hello_bytes
     while said is not None:
         answered = answering.take(said.replace(change, into) if change else said)
@@ -49,7 +51,7 @@ def test_servers_talk_if_there_is_a_version_that_both_speak(
     reason = meet(first, second)
     assert (not reason) == bool(shared)
     if shared:
-        assert (first.abilities, second.abilities) == ({2: Ability(theirs)}, {1: Ability(ours)})
+        assert (first.abilities, second.abilities) == ({2: VersionSupport(theirs)}, {1: VersionSupport(ours)})
     else:
         assert "run compatible releases of zkstore" in reason
         assert first.abilities == second.abilities == {}
@@ -75,14 +77,14 @@ def test_the_first_release_is_met_as_it_is() -> None:
     """It wants version 5, looks at four addresses, and takes no field more in an answer."""
     ours = greeting(1, NEW)
     [magic, version, purpose, sender, receiver, ensemble_id, addresses] = msgpack.unpackb(
-        Calling(ours, LINK, 2).hello_bytes
+        OutgoingHandshake(ours, LINK, 2).hello_bytes
     )
     assert (magic, version, purpose, sender, receiver, ensemble_id) == ("zkstore peer", 5, LINK, 1, 2, b"")
     assert all(len(address) == 2 for address in addresses[:4])
-    answered = Answering(ours).take(encode_hello(Hello(5, LINK, 2, 1, b"", (("h", 1),))))
+    answered = IncomingHandshake(ours).take(encode_hello(Hello(5, LINK, 2, 1, b"", (("h", 1),))))
     assert msgpack.unpackb(answered.reply) == ["zkstore peer", 5, 1, b"", ""]
-    assert ours.abilities == {2: Ability(OLD)}
-    assert Calling(ours, LINK, 2).take(encode_answer(Answer(5, 2, b"", ""))) is None
+    assert ours.abilities == {2: VersionSupport(OLD)}
+    assert OutgoingHandshake(ours, LINK, 2).take(encode_hello_reply(HelloReply(5, 2, b"", ""))) is None
 
 
 def test_a_server_that_is_too_old_for_the_ensemble_is_told_so() -> None:
@@ -91,5 +93,5 @@ def test_a_server_that_is_too_old_for_the_ensemble_is_told_so() -> None:
     reason = "speaks version 5 of the servers' protocol, and this ensemble has moved to version 6"
     assert reason in meet(old, new)
     assert new.abilities == {}
-    answered = Answering(new).take(encode_hello(Hello(5, LINK, 1, 2, b"")))
-    assert reason in decode_answer(answered.reply).refusal, "also one of the first release"
+    answered = IncomingHandshake(new).take(encode_hello(Hello(5, LINK, 1, 2, b"")))
+    assert reason in decode_hello_reply(answered.reply).refusal, "also one of the first release"

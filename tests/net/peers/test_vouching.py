@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from tests.authority import Authority
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of, warnings_in
-from zkstore.net.certificates import PEERS_NAMES, Certificates, TlsSettings
+from zkstore.net.certificates import PEER_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.proof import EnsembleSecret
 from zkstore.net.peers.tls import CertificateNames
@@ -31,7 +31,7 @@ def server(
     told = TlsSettings(
         certificate,
         ca_file=authority.ca_file,
-        names=PEERS_NAMES,
+        names=PEER_SETTING_NAMES,
         **{"checks_names": True, "checks_callers": True, **checks},
     )
     options: dict[str, Any] = {"settings": {"dials_tls": True, "secret": secret}}

@@ -33,7 +33,7 @@ def test_twenty_million_bytes_of_names_are_listed() -> None:
 def test_a_list_of_children_too_long_for_any_client_is_an_error_that_the_log_explains(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(limits, "SERVED_BYTES_MAX", 1000)
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 1000)
     world = World(frame_bytes_max=1000)
     client = world.client()
     client.create(b"/p")
@@ -47,7 +47,7 @@ def test_a_list_of_children_too_long_for_any_client_is_an_error_that_the_log_exp
 
 
 def test_the_connection_goes_on_after_an_answer_that_was_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "SERVED_BYTES_MAX", 1000)
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 1000)
     world = World(frame_bytes_max=1000)
     client = world.client()
     for number in range(20):
@@ -58,7 +58,7 @@ def test_the_connection_goes_on_after_an_answer_that_was_too_large(monkeypatch: 
 
 
 def test_a_small_request_cannot_ask_for_a_large_znode_a_thousand_times(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "SERVED_BYTES_MAX", 100_000)
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 100_000)
     world = World(frame_bytes_max=100_000)
     client = world.client()
     client.create(b"/big", bytes(30_000))
@@ -70,7 +70,7 @@ def test_a_small_request_cannot_ask_for_a_large_znode_a_thousand_times(monkeypat
 
 
 def test_notices_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "SERVED_BYTES_MAX", 200)
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 200)
     world = World(frame_bytes_max=200)
     client = world.client()
     for number in range(4):

@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.errors import UnimplementedError
-from zkstore.replica.clients.history_request import Recall
+from zkstore.replica.clients.history_request import PendingHistoryRead
 from zkstore.replica.settings import RequestLimits
 from zkstore.wire.history import HISTORY, HistoryRequest, Kind
 from zkstore.wire.opcodes import XID_PING
@@ -16,9 +16,9 @@ ASKED = HistoryRequest(Kind.FACTS).encode()
 
 
 @pytest.fixture
-def begun(world: World) -> list[Recall]:
+def begun(world: World) -> list[PendingHistoryRead]:
     """Whatever has begun on a server that offers history."""
-    recalls: list[Recall] = []
+    recalls: list[PendingHistoryRead] = []
     world.replica.read_history = recalls.append
     return recalls
 
@@ -37,7 +37,7 @@ def test_a_server_that_offers_none_answers_as_to_any_unknown_opcode(world: World
     assert outcome(client) == [(xid, UnimplementedError.code)]
 
 
-def test_later_requests_wait_until_it_is_answered(world: World, begun: list[Recall]) -> None:
+def test_later_requests_wait_until_it_is_answered(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     first, second = ask(client), client.send.create(b"/a")
     world.run_disk()
@@ -50,7 +50,7 @@ def test_later_requests_wait_until_it_is_answered(world: World, begun: list[Reca
     assert outcome(client) == [(first, 0), (second, 0)]
 
 
-def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: list[Recall]) -> None:
+def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     write, read, asked = client.send.create(b"/a"), client.send.exists(b"/a"), ask(client)
     assert begun == []
@@ -61,7 +61,7 @@ def test_it_begins_when_the_writes_before_it_are_applied(world: World, begun: li
     assert outcome(client) == [(write, 0), (read, 0), (asked, 0)]
 
 
-def test_it_begins_after_a_sync(world: World, begun: list[Recall]) -> None:
+def test_it_begins_after_a_sync(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     write, sync, asked = client.send.create(b"/a"), client.send.sync(), ask(client)
     world.run_disk()
@@ -69,7 +69,7 @@ def test_it_begins_after_a_sync(world: World, begun: list[Recall]) -> None:
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
-def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: list[Recall]) -> None:
+def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     asked = ask(client)
     begun[0].keep_alive()
@@ -78,7 +78,7 @@ def test_who_waits_long_hears_pings_and_keeps_the_session(world: World, begun: l
     assert outcome(client) == [(XID_PING, 0), (asked, 0)]
 
 
-def test_an_answer_for_who_has_gone_goes_nowhere(world: World, begun: list[Recall]) -> None:
+def test_an_answer_for_who_has_gone_goes_nowhere(world: World, begun: list[PendingHistoryRead]) -> None:
     client = world.client()
     ask(client)
     client.vanish()
@@ -90,7 +90,7 @@ def test_an_answer_for_who_has_gone_goes_nowhere(world: World, begun: list[Recal
 
 def test_requests_that_are_let_in_after_it_keep_their_order() -> None:
     world = World(requests=RequestLimits(1))
-    begun: list[Recall] = []
+    begun: list[PendingHistoryRead] = []
     world.replica.read_history = begun.append
     client = world.client()
     sent = [client.send.create(b"/a"), ask(client), client.send.create(b"/b"), client.send.create(b"/c")]

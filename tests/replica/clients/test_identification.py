@@ -10,7 +10,7 @@ from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model import distinguished_name
 from zkstore.model.acl import SUPER, Identity, digest_id
-from zkstore.replica.clients.identification import identify, recognise
+from zkstore.replica.clients.identification import add_identities, authenticate_certificate
 from zkstore.wire import jute
 from zkstore.wire.message_codec import decode, encode
 from zkstore.wire.messages import FORWARD, Forward
@@ -27,7 +27,7 @@ def frame(xid: int, opcode: int, body: bytes = b"") -> bytes:
 
 def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_else(client: Client) -> None:
     somebody = client.world.client()
-    identify(somebody.world.replica, somebody.conversation, [Identity("x509", "CN=ann")])
+    add_identities(somebody.world.replica, somebody.conversation, [Identity("x509", "CN=ann")])
     before = somebody.conversation.identities
     assert somebody.add_auth("x509", b"CN=somebody else") == 0
     assert somebody.add_auth("x509", None) == 0
@@ -137,7 +137,7 @@ def test_an_identity_longer_than_servers_tell_each_other_is_refused(client: Clie
 def test_a_certificate_with_such_a_subject_ends_the_connection(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(distinguished_name, "subject_of", lambda certificate: "CN=" + "a" * 5000)
     with pytest.raises(ProtocolError, match="subject is refused: an identity has 5003 characters"):
-        recognise(client.world.replica, client.conversation, b"")
+        authenticate_certificate(client.world.replica, client.conversation, b"")
 
 
 def test_one_client_is_a_bounded_number_of_people(client: Client) -> None:

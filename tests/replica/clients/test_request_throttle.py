@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Answer, Client
 from tests.replica.world import World
 from zkstore import limits
-from zkstore.replica.clients.request_throttle import Turns
+from zkstore.replica.clients.request_throttle import ThrottleQueue
 from zkstore.replica.settings import RequestLimits
 from zkstore.wire import jute
 from zkstore.wire.opcodes import XID_AUTH, XID_PING, Opcode
@@ -27,7 +27,7 @@ def codes(client: Client) -> list[tuple[int, int]]:
 
 
 def test_turns_come_in_the_order_in_which_was_asked() -> None:
-    turns: Turns[str] = Turns(RequestLimits(1))
+    turns: ThrottleQueue[str] = ThrottleQueue(RequestLimits(1))
     assert turns.is_open(0)
     assert not turns.is_open(1)
     turns.enqueue("a", 10)

@@ -9,13 +9,13 @@ from tests.replica.leading.test_ensemble_version import NEW, OLD, restart, versi
 from tests.zab import harness
 from zkstore import limits
 from zkstore.model import downgrade_order
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeOrder
+from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_orders import SUPER_ACL
 from zkstore.replica import server_writes
-from zkstore.replica.leading.downgrade import ENDING
+from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import CreateRequest
-from zkstore.zab.effects import Append, GoOver
+from zkstore.zab.effects import Append, SetEnsembleVersion
 
 pytestmark = pytest.mark.thorough
 
@@ -27,23 +27,23 @@ def ensemble() -> Ensemble:
     made.settle()
     for server_id in (1, 2, 3):
         restart(made, server_id, NEW)
-    made.pass_time(2 * limits.GO_OVER_MS)
+    made.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(made) == {6}
-    for path, data in ((DOWNGRADE, b""), (ORDER, downgrade_order.encode(DowngradeOrder("alice")))):
+    for path, data in ((DOWNGRADE, b""), (ORDER, downgrade_order.encode(DowngradeRequest("alice")))):
         request = CreateRequest(path, data, SUPER_ACL, 0)
         server_writes.write(made.leader().replica, Opcode.CREATE, request.encode())
     return made
 
 
-def order_in(ensemble: Ensemble) -> DowngradeOrder | None:
+def order_in(ensemble: Ensemble) -> DowngradeRequest | None:
     return downgrade_order.find(ensemble.leader().tree)
 
 
 def test_it_lasts_until_one_server_of_this_release_is_left(ensemble: Ensemble) -> None:
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {5}
-    assert order_in(ensemble) == DowngradeOrder("alice", ())
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    assert order_in(ensemble) == DowngradeRequest("alice", ())
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {5}, "though all could write more"
     followers = [node.server_id for node in ensemble.nodes.values() if node is not ensemble.leader()]
     restart(ensemble, followers[0], OLD)
@@ -54,7 +54,7 @@ def test_it_lasts_until_one_server_of_this_release_is_left(ensemble: Ensemble) -
     assert DOWNGRADE not in ensemble.leader().tree.records
     for server_id in followers:
         restart(ensemble, server_id, NEW)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {6}, "upgraded again, it is not held up"
     ensemble.check()
 
@@ -81,7 +81,7 @@ def test_it_waits_for_a_member_that_is_away(ensemble: Ensemble) -> None:
     ensemble.start(away)
     ensemble.nodes[away].peer.abilities = ensemble.leader().peer.abilities
     ensemble.pass_time(3_000)
-    assert order_in(ensemble) == DowngradeOrder("alice", ())
+    assert order_in(ensemble) == DowngradeRequest("alice", ())
     assert versions_of(ensemble) == {5}
 
 
@@ -89,8 +89,8 @@ def test_a_newcomer_whose_disk_lags_notes_what_is_written_since(ensemble: Ensemb
     """It learns that the ensemble went over, back, and over again before any of that is on its disk."""
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {5}
-    server_writes.write(ensemble.leader().replica, Opcode.MULTI, ENDING)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    server_writes.write(ensemble.leader().replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     newcomer = ensemble.followers()[0]
     ensemble.crash(newcomer.server_id)
     newcomer.disk = harness.Disk()
@@ -104,4 +104,4 @@ def test_a_newcomer_whose_disk_lags_notes_what_is_written_since(ensemble: Ensemb
     newcomer.is_slow = False
     ensemble.pass_time(3_000)
     assert versions_of(ensemble) == {6}
-    assert [effect for effect in newcomer.story if isinstance(effect, GoOver)] == [GoOver(6)]
+    assert [effect for effect in newcomer.story if isinstance(effect, SetEnsembleVersion)] == [SetEnsembleVersion(6)]

@@ -13,18 +13,20 @@ from zkstore import limits
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.versions import FIRST, Ability, Versions, attainable
+from zkstore.wire.versions import FIRST, Versions, VersionSupport, target_version
 from zkstore.zab.membership import parse
 
 pytestmark = pytest.mark.thorough
 
-OLD, NEW = Ability(Versions(5, 5)), Ability(Versions(5, 6))
-ABILITIES = st.builds(Ability, st.builds(Versions, st.just(5), st.integers(5, 9)), st.booleans())
+OLD, NEW = VersionSupport(Versions(5, 5)), VersionSupport(Versions(5, 6))
+ABILITIES = st.builds(VersionSupport, st.builds(Versions, st.just(5), st.integers(5, 9)), st.booleans())
 
 
 @given(st.integers(5, 9), st.lists(st.none() | ABILITIES, max_size=5))
-def test_what_one_cannot_or_does_not_want_keeps_all_where_they_are(now: int, abilities: list[Ability | None]) -> None:
-    found = attainable(now, 5, abilities)
+def test_what_one_cannot_or_does_not_want_keeps_all_where_they_are(
+    now: int, abilities: list[VersionSupport | None]
+) -> None:
+    found = target_version(now, 5, abilities)
     if found > now:
         assert all(each is not None and not each.holds and each.versions.most >= found for each in abilities)
     elif found < now:
@@ -41,7 +43,7 @@ def ensemble() -> Ensemble:
     return made
 
 
-def restart(ensemble: Ensemble, server_id: int, ability: Ability) -> None:
+def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None:
     """As another release, which tells the others what it can."""
     node = ensemble[server_id]
     node.settings = node.settings._replace(ability=ability)
@@ -65,12 +67,12 @@ def versions_of(ensemble: Ensemble) -> set[int]:
 
 def test_it_goes_over_a_while_after_the_last_server_was_upgraded(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
-        ensemble.pass_time(limits.GO_OVER_MS)
+        ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS)
         assert versions_of(ensemble) == {FIRST}
         restart(ensemble, server_id, NEW)
-    ensemble.pass_time(limits.GO_OVER_MS // 2)
+    ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS // 2)
     assert versions_of(ensemble) == {FIRST}, "there is time to go back"
-    ensemble.pass_time(limits.GO_OVER_MS)
+    ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {6}
     told = [notice for node in ensemble.nodes.values() for notice in node.replica.notices]
     assert sum("the ensemble goes over to version 6" in notice for notice in told) == 1
@@ -80,32 +82,32 @@ def test_it_goes_over_a_while_after_the_last_server_was_upgraded(ensemble: Ensem
 def test_it_returns_at_once_when_all_want_to_go_back_and_the_older_release_can_come(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
         restart(ensemble, server_id, NEW)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     for server_id in (1, 2, 3):
         assert versions_of(ensemble) == {6}
         restart(ensemble, server_id, NEW._replace(holds=True))
     assert versions_of(ensemble) == {FIRST}
     restart(ensemble, 3, OLD)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {FIRST}
     ensemble.check()
 
 
 @pytest.mark.parametrize("last", [OLD, NEW._replace(holds=True)], ids=["an older one", "one that holds"])
-def test_one_server_is_enough_to_keep_it_where_it_is(ensemble: Ensemble, last: Ability) -> None:
+def test_one_server_is_enough_to_keep_it_where_it_is(ensemble: Ensemble, last: VersionSupport) -> None:
     for server_id, ability in ((1, NEW), (2, NEW), (3, last)):
         restart(ensemble, server_id, ability)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert versions_of(ensemble) == {FIRST}
     ensemble.crash(3)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     assert ensemble.leader().peer.config.ensemble_version == FIRST, "it may come back as it was"
 
 
 def test_a_change_of_the_members_keeps_the_version(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
         restart(ensemble, server_id, NEW)
-    ensemble.pass_time(2 * limits.GO_OVER_MS)
+    ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     before = ensemble.leader().peer.config
     assert before.ensemble_version == 6
     client = ensemble.leader().client()
@@ -134,7 +136,7 @@ def test_a_full_disk_has_it_said_now_and_then_and_not_at_every_tick() -> None:
     restart(ensemble, 1, NEW)
     node = ensemble[1]
     node.is_slow = True
-    ensemble.pass_time(limits.GO_OVER_MS)
+    ensemble.pass_time(limits.VERSION_SWITCH_DELAY_MS)
     for _ in range(100):
         if node.pending_disk:
             node.fail_disk()

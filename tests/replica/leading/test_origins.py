@@ -112,7 +112,7 @@ def test_zxids_are_the_same_with_notes_and_without() -> None:
 
 
 def test_after_much_log_all_is_said_again_as_it_has_been(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ORIGINS_AGAIN_BYTES", 4_000)
+    monkeypatch.setattr(limits, "ORIGINS_REPEAT_BYTES", 4_000)
     world = World()
     client, silent = world.client(), world.client()
     for number in range(40):

@@ -15,7 +15,7 @@ from zkstore.model import record as records
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat, wrap32
 from zkstore.model.tree import Tree
-from zkstore.replica.role import Alone
+from zkstore.replica.role import NoPeers
 from zkstore.wire.opcodes import CreateMode, Opcode
 from zkstore.wire.responses import CreatedResponse, PathResponse
 
@@ -157,7 +157,7 @@ def test_the_counter_is_the_number_of_creates_in_32_bits(start: int, steps: list
 
 def test_the_first_release_begins_at_zero_again_and_so_does_its_ensemble(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(tree_with(2147483646))
-    monkeypatch.setattr(Alone, "set_standalone_version", lambda self, version: False)
+    monkeypatch.setattr(NoPeers, "set_standalone_version", lambda self, version: False)
     client = world.client()
     names = numbers([client.create(QUEUE + b"/n-", flags=SEQUENTIAL) for _ in range(3)])
     assert names == [b"2147483646", b"2147483647", b"0000000000"]

@@ -11,11 +11,11 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.replica import Replica
-from zkstore.replica.role import ALONE
-from zkstore.replica.server_alone import Unread, alone
+from zkstore.replica.role import NO_PEERS
+from zkstore.replica.server_alone import StandaloneHistory, standalone_member
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.wire.messages import SYNCED, Synced
-from zkstore.zab.effects import Adopt, Append, Belong, Effect, Lead, Look, Note, Promise
+from zkstore.zab.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 
 
 class Lone:
@@ -27,7 +27,7 @@ class Lone:
         self.replica = Replica(
             tree or Tree.new(), ReplicaSettings(), now_ms=0, time_ms=0, last_crc=0, make_password=lambda: bytes(16)
         )
-        self.member = alone(self.replica)
+        self.member = standalone_member(self.replica)
         self.member.start()
 
     def take(self) -> list[Effect]:
@@ -38,7 +38,7 @@ class Lone:
         self.member.flush()
         while effects := self.take():
             for effect in effects:
-                if isinstance(effect, Append | Promise | Adopt | Belong):
+                if isinstance(effect, Append | Promise | Adopt | SetEnsembleId):
                     self.member.on_disk_done(effect)
             self.member.flush()
 
@@ -49,7 +49,7 @@ class Lone:
 
 def test_a_server_alone_is_a_member_without_a_network() -> None:
     lone = Lone()
-    assert [type(effect) for effect in lone.take()] == [Look, Note, Lead]
+    assert [type(effect) for effect in lone.take()] == [Look, LogLine, Lead]
     client = lone.client()
     assert client.create(b"/a", b"x").zxid == 2
     assert client.sync().code == 0
@@ -80,16 +80,16 @@ def test_a_server_alone_whose_disk_is_full_tells_its_clients_and_goes_on() -> No
 def test_nobody_learns_from_a_server_alone() -> None:
     lone = Lone()
     lone.client()
-    unread = Unread(lone.replica)
+    unread = StandaloneHistory(lone.replica)
     assert unread.start == unread.end == (1, lone.replica.applied_crc)
     assert unread.end_at_or_before(0) is None
     assert unread.end_at_or_before(5) == unread.end
     assert unread.read(0, 100) == []
     with pytest.raises(AssertionError, match="no other server"):
-        ALONE.relay(1, Synced(SYNCED, 1, 1))
-    assert ALONE.confirm_leadership() == 0
-    assert not ALONE.has_synced_quorum(lone.member.members)
-    assert ALONE.synced_learners() == set()
+        NO_PEERS.relay(1, Synced(SYNCED, 1, 1))
+    assert NO_PEERS.confirm_leadership() == 0
+    assert not NO_PEERS.has_synced_quorum(lone.member.members)
+    assert NO_PEERS.synced_learners() == set()
 
 
 def test_a_server_alone_whose_data_knows_epochs_begins_a_new_one() -> None:
@@ -108,7 +108,7 @@ def test_a_server_alone_whose_data_knows_epochs_serves_through_a_full_disk_from_
     tree = Tree.new()
     tree.zxid = zxids.make(5, 9)
     lone = Lone(tree)
-    assert [type(effect) for effect in lone.take()] == [Look, Note, Lead], "reads need no space"
+    assert [type(effect) for effect in lone.take()] == [Look, LogLine, Lead], "reads need no space"
     client = Client(lone, "127.0.0.1", 1)  # type: ignore[arg-type]
     client.greet()
     lone.member.flush()

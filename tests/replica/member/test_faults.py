@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble
-from zkstore.replica.learning import Learning
+from zkstore.replica.learning import LearnerRole
 from zkstore.wire import segment
 from zkstore.wire.messages import FORWARD, PROPOSE, SYNCED, Forward, Propose, Synced
 from zkstore.wire.opcodes import Opcode
-from zkstore.zab.effects import HangUp
+from zkstore.zab.effects import CloseLink
 
 
 def test_a_server_whose_tree_differs_stops_and_says_where(ensemble: Ensemble) -> None:
@@ -48,7 +48,7 @@ def test_a_learner_that_says_what_none_would_is_hung_up_on(ensemble: Ensemble) -
         link = next(one.link for one in leader.peer.learners())
         leader.story.clear()
         leader.call("received", link, message)
-        assert [effect.link for effect in leader.story if isinstance(effect, HangUp)] == [link]
+        assert [effect.link for effect in leader.story if isinstance(effect, CloseLink)] == [link]
         ensemble.pass_time(1_000)
     ensemble.check()
 
@@ -57,7 +57,7 @@ def test_a_leader_that_answers_what_was_not_asked_is_hung_up_on(ensemble: Ensemb
     follower = ensemble.followers()[0]
     client = follower.client()
     role = follower.replica.role
-    assert isinstance(role, Learning)
+    assert isinstance(role, LearnerRole)
     follower.call("received", role._link, Synced(SYNCED, 99, 1))
     assert client.is_ended
     ensemble.pass_time(1_000)
@@ -71,7 +71,7 @@ def test_a_claim_for_what_was_not_asked_stops_a_server(ensemble: Ensemble) -> No
     segment_ = leader.leading.next_segment()
     assert segment_ is not None
     role = follower.replica.role
-    assert isinstance(role, Learning)
+    assert isinstance(role, LearnerRole)
     claims = ((0, 7, 0, b""),)
     follower.call("received", role._link, Propose(PROPOSE, segment_.data, follower.tree.zxid, claims))
     (stop,) = follower.stops
@@ -81,7 +81,7 @@ def test_a_claim_for_what_was_not_asked_stops_a_server(ensemble: Ensemble) -> No
 def test_a_segment_that_cannot_be_understood_stops_a_server(ensemble: Ensemble) -> None:
     follower = ensemble.followers()[0]
     role = follower.replica.role
-    assert isinstance(role, Learning)
+    assert isinstance(role, LearnerRole)
     strange = segment.encode(
         [(99, 0, 0, 0)],  # type: ignore[list-item]
         prev_zxid=follower.tree.zxid,

@@ -11,7 +11,7 @@ from tests.replica.ensemble import Ensemble, Host
 from zkstore import limits
 from zkstore.errors import IdentityLimitError
 from zkstore.model.acl import OPEN_ACL, Identity
-from zkstore.replica.clients.identification import identify
+from zkstore.replica.clients.identification import add_identities
 from zkstore.replica.clients.requests import BACKPRESSURE_INTERVAL
 from zkstore.wire import jute, message_codec
 from zkstore.wire.messages import Forward, Forwards, Revalidate
@@ -94,8 +94,8 @@ def test_no_way_in_adds_an_identity_that_the_leader_would_refuse(ensemble: Ensem
     follower = ensemble.followers()[0]
     client, longest = follower.client(), "€" * limits.PEER_TEXT_BYTES_MAX
     with pytest.raises(IdentityLimitError, match="an identity has 4097 characters; the limit is 4096"):
-        identify(follower.replica, client.conversation, [Identity(scheme, f"{longest}x")])
-    identify(follower.replica, client.conversation, [Identity(scheme, longest)])
+        add_identities(follower.replica, client.conversation, [Identity(scheme, f"{longest}x")])
+    add_identities(follower.replica, client.conversation, [Identity(scheme, longest)])
     assert client.create(b"/a").code == 0
     ensemble.check()
 

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from zkstore.errors import ConfigError
-from zkstore.net.file_watch import LOOK_EVERY_S
+from zkstore.net.file_watch import POLL_INTERVAL_S
 from zkstore.server.access import sasl_users
 from zkstore.server.access.sasl_users import Logins, SaslUsers, ServerKeys
 
@@ -267,6 +267,6 @@ async def test_the_file_is_looked_at_every_few_seconds(people: Path, autojump_cl
         nursery.start_soon(users.watch)
         await trio.sleep(60)
         replace_file(people, "carol = singer\n")
-        await trio.sleep(1.5 * LOOK_EVERY_S)
+        await trio.sleep(1.5 * POLL_INTERVAL_S)
         assert users.passwords == {"carol": "singer"}
         nursery.cancel_scope.cancel()

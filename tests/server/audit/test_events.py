@@ -23,11 +23,11 @@ class Log:
     """What a replica tells, as lines without their beginning."""
 
     def __init__(self, replica: ReplicaState) -> None:
-        self._done: list[events.Done] = []
+        self._done: list[events.FinishedWrite] = []
         replica.audit = self
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
-        self._done += events.done(proposals, has_failed=has_failed)
+        self._done += events.finished_writes(proposals, has_failed=has_failed)
 
     def lines(self) -> list[str]:
         """Since the last time."""

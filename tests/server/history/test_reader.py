@@ -16,8 +16,8 @@ from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, SystemFa
 from zkstore.model import record as records_
 from zkstore.model.acl import SUPER, Identity
 from zkstore.past.asker import HistoryAccess
-from zkstore.past.files import Files
-from zkstore.server.history.reader import HistoryReader, Question
+from zkstore.past.files import HistoryFiles
+from zkstore.server.history.reader import HistoryQuery, HistoryReader
 from zkstore.wire import segment as segments_
 from zkstore.wire.history import HistoryRequest, Kind
 
@@ -38,24 +38,24 @@ def past(made: Made) -> Iterator[HistoryReader]:
 
 
 def past_of(made: Made) -> HistoryReader:
-    return HistoryReader(Files(made.root, None), lambda: made.history.tree)
+    return HistoryReader(HistoryFiles(made.root, None), lambda: made.history.tree)
 
 
-def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> Question:
+def question(made: Made, kind: int, zxid: int = -1, **changes: Any) -> HistoryQuery:
     """As the user super, unless `changes` say otherwise."""
     path, after, text = changes.pop("path", b"/"), changes.pop("after", None), changes.pop("text", "")
     request = HistoryRequest(kind, zxid, path, after, text)
-    return Question(request, HistoryAccess((HERE, SUPER)), made.end)._replace(**changes)
+    return HistoryQuery(request, HistoryAccess((HERE, SUPER)), made.end)._replace(**changes)
 
 
-def answer(past: HistoryReader, asked: Question) -> Any:
+def answer(past: HistoryReader, asked: HistoryQuery) -> Any:
     code, body = past.execute(asked)
     found = msgpack.unpackb(body, use_list=False, strict_map_key=False)
     assert code == 0, found
     return found
 
 
-def refusal(past: HistoryReader, asked: Question) -> tuple[int, str]:
+def refusal(past: HistoryReader, asked: HistoryQuery) -> tuple[int, str]:
     code, body = past.execute(asked)
     assert code != 0
     return code, msgpack.unpackb(body)

@@ -74,7 +74,7 @@ async def test_a_quiet_server_gives_the_memory_of_a_large_checkpoint_back(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch, count: int, times: int
 ) -> None:
     given_back: list[None] = []
-    monkeypatch.setattr(memory, "give_back", lambda: given_back.append(None))
+    monkeypatch.setattr(memory, "release_free_memory", lambda: given_back.append(None))
     checkpoints = Checkpoints(history.tree, store, checkpoint_txns=10)
     fill(count)
     assert await checkpoints.write()

@@ -15,12 +15,12 @@ from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.server.member import disk as disks
-from zkstore.server.member.disk import Disk, Pace
+from zkstore.server.member.disk import Disk, SyncLatency
 from zkstore.server.member.disk_tasks import Probe, Task, TaskReport
 from zkstore.storage import directory as directories
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.wire.segment import Segment
@@ -28,14 +28,14 @@ from zkstore.wire.versions import FIRST
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
-    Cut,
-    GoOver,
     Install,
     InstallAll,
     InstallBegin,
     InstallRows,
     Promise,
+    SetEnsembleId,
+    SetEnsembleVersion,
+    TruncateLog,
 )
 from zkstore.zab.membership import parse
 
@@ -69,8 +69,8 @@ def test_effects_are_done_and_reported_in_the_order_in_which_they_came(
     store: Store, disk: Disk, history: History
 ) -> None:
     first, second, third, _ = history.segments
-    tasks: list[Task] = [Promise(7), Belong(b"e" * 16), Append(first), Append(second), Append(third)]
-    tasks += [Cut(second.last_zxid), Adopt(7)]
+    tasks: list[Task] = [Promise(7), SetEnsembleId(b"e" * 16), Append(first), Append(second), Append(third)]
+    tasks += [TruncateLog(second.last_zxid), Adopt(7)]
     disk.submit(tasks)
     assert disk.is_busy
     reports = finish(disk, len(tasks))
@@ -147,7 +147,7 @@ def test_nothing_is_written_before_the_version_that_it_needs_is_noted(
     first = history.segments[0]
     with monkeypatch.context() as full:
         full.setattr(directories, "write_format", refuse)
-        disk.submit([GoOver(6), Append(first), Promise(3)])
+        disk.submit([SetEnsembleVersion(6), Append(first), Promise(3)])
         noted, report = finish(disk, 2)
         assert noted.error is None, "nobody waits for it"
         assert report.task == Append(first)
@@ -167,11 +167,11 @@ def test_to_make_way_for_an_older_release_keeps_nobody_waiting(
     store: Store, disk: Disk, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second, *_ = history.segments
-    disk.submit([GoOver(6)])
+    disk.submit([SetEnsembleVersion(6)])
     finish(disk, 1)
     with monkeypatch.context() as full:
         full.setattr(directories, "write_format", refuse)
-        disk.submit([GoOver(FIRST), Append(first)])
+        disk.submit([SetEnsembleVersion(FIRST), Append(first)])
         assert not any(report.error for report in finish(disk, 2))
         assert directories.ensemble_version(store.directory) == 6
     disk.submit([Append(second)])
@@ -237,7 +237,7 @@ def test_a_tree_that_arrives_takes_its_place_once_its_version_is_noted(
     history.add(ReconfigTxn(RECONFIG, 0, 0, 0, members.format().encode()))
     install, noted = store.install, []
 
-    def watched(incoming: Checkpoint, loaded: tuple[Tree, Mark]) -> Recovered:
+    def watched(incoming: Checkpoint, loaded: tuple[Tree, ImageMark]) -> Recovered:
         noted.append(directories.ensemble_version(store.directory))
         return install(incoming, loaded)
 
@@ -385,7 +385,7 @@ def test_what_follows_a_failure_was_never_reported_and_is_not_written(
     assert not disk.deferred
 
 
-def commits(pace: Pace, *times_ms: float) -> list[bool]:
+def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:
     """Whether the disk counts as quick after each."""
     found = []
     for time_ms in times_ms:
@@ -395,18 +395,18 @@ def commits(pace: Pace, *times_ms: float) -> list[bool]:
 
 
 def test_a_disk_is_tried_in_the_loop_after_fifty_commits_without_a_stall() -> None:
-    pace = Pace()
+    pace = SyncLatency()
     assert commits(pace, *[0.2] * 49, 9.0, *[0.2] * 49) == [False] * 99
     assert commits(pace, 0.2) == [True]
 
 
 def test_single_slow_commits_leave_a_quick_disk_quick_and_a_standstill_does_not() -> None:
-    pace = Pace()
+    pace = SyncLatency()
     commits(pace, *[0.2] * 100)
     assert all(commits(pace, *([0.2] * 19 + [15.0]) * 5))
     assert commits(pace, 20.0) == [False]
 
 
 def test_a_disk_that_is_never_quick_fails_its_trial_at_once() -> None:
-    pace = Pace()
+    pace = SyncLatency()
     assert commits(pace, *[4.0] * 102) == [*[False] * 49, True, *[False] * 50, True, False]

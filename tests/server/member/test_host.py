@@ -18,7 +18,7 @@ from zkstore.model.tree import Tree
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
-from zkstore.replica.server_alone import alone
+from zkstore.replica.server_alone import standalone_member
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.member import disk_tasks, host
 from zkstore.server.member.checkpoints import Checkpoints
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.request_path
 
 
 class Disk:
-    """Keeps the chain as a log does. `gate` holds the writer back while it is clear, and `is_asked` says that it is at
+    """Keeps the chain as a log does. `gate` holds the writer back while it is clear, and `wants_help` says that it is at
     it; `failures` come first.
 
     Each commit takes `takes_s` by the disk's own clock.
@@ -78,7 +78,7 @@ class World:
             last_crc=0,
             make_password=lambda: bytes(16),
         )
-        member = alone(self.replica)
+        member = standalone_member(self.replica)
         member.start()
         checkpoints = SimpleNamespace(lock=threading.Lock(), go_on=lambda tree: None)
         self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())

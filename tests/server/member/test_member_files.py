@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from zkstore.configuration import config, properties
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.server.member import member_files
-from zkstore.server.member.member_files import MemberFiles, write
+from zkstore.server.member.member_files import DynamicConfigFiles, write
 from zkstore.zab.membership import Membership, parse
 
 LINES = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.10=zk10:2888:3888;2190")
@@ -157,7 +157,7 @@ async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
         raise (DiskFullError if error.errno == 28 else StorageError)("no") from error
 
     monkeypatch.setattr(member_files, "replace_file", refuse)
-    files = MemberFiles(zoo_cfg, 2, AGREED)
+    files = DynamicConfigFiles(zoo_cfg, 2, AGREED)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(files.run)
         for count, members in enumerate((AGREED, OTHERS, OTHERS), 1):
@@ -171,6 +171,6 @@ async def test_files_that_cannot_be_written_are_told_once_and_stop_nothing(
 
 
 def test_a_server_that_was_removed_keeps_the_lines_that_it_can_start_with(zoo_cfg: Path) -> None:
-    files = MemberFiles(zoo_cfg, 2, AGREED)
+    files = DynamicConfigFiles(zoo_cfg, 2, AGREED)
     files.update(parse("\n".join((LINES[0], LINES[2], "version=10000000b"))))
     assert files._members is None

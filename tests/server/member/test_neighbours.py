@@ -26,7 +26,7 @@ from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.errors import ConfigError, DiskFullError, InvariantError, StorageError
 from zkstore.server.member import host, neighbours
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.neighbours import EnsemblePeers, TreeSender
+from zkstore.server.member.neighbours import EnsemblePeers, SnapshotSender
 from zkstore.server.service import Service, open_service
 from zkstore.storage import segment_chain
 from zkstore.storage.catch_up_log import CatchUpLog
@@ -38,7 +38,7 @@ from zkstore.wire.messages import LEADING, SnapshotBegin
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ReconfigRequest
 from zkstore.wire.segment import Segment
-from zkstore.zab.effects import Follow, Look, Note
+from zkstore.zab.effects import Follow, LogLine, Look
 from zkstore.zab.membership import Membership, parse_member
 
 pytestmark = [pytest.mark.trio, pytest.mark.heavy]
@@ -229,7 +229,7 @@ async def test_why_a_leader_turns_a_server_away_is_told_once_until_it_serves_aga
     async with open_service(configs[1], lambda view: {}) as server:
         handlers = server.cluster.peers.handlers
         for _ in range(3):
-            handlers[Note](Note("server 2 was elected leader"))
+            handlers[LogLine](LogLine("server 2 was elected leader"))
             handlers[Look](Look("server 2: it knows an older configuration"))
         handlers[Follow](Follow(1, 2, -1, votes=False))
         handlers[Look](Look("server 2: it knows an older configuration"))
@@ -321,13 +321,13 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
 async def test_a_server_that_a_leader_is_bringing_in_step_says_so(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def take_long(self: TreeSender, *effect: object) -> None:
+    async def take_long(self: SnapshotSender, *effect: object) -> None:
         await trio.sleep_forever()
 
     async with running({n: configs[n] for n in (1, 2)}) as two:
         leader = leader_of(two).member.peer.settings.server_id
         monkeypatch.setattr(neighbours, "_NO_LEADER_WARNING_MS", math.inf)
-        monkeypatch.setattr(TreeSender, "send", take_long)
+        monkeypatch.setattr(SnapshotSender, "send", take_long)
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
@@ -561,7 +561,7 @@ async def two() -> AsyncIterator[Ensemble]:
 
 async def sent(two: Ensemble, store: Store, history: History, *wanted: int, number: int = -1) -> int:
     """The zxid of the tree that the learner gets."""
-    trees = TreeSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
+    trees = SnapshotSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
     link = await two.link(2, 1, number)
     found: list[tuple[int, int] | None] = []
 
@@ -597,7 +597,7 @@ async def test_a_tree_older_than_the_learners_is_never_sent_though_the_disk_take
     two: Ensemble, store: Store, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     let_no_snapshot_be_copied(store, monkeypatch)
-    trees = TreeSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
+    trees = SnapshotSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
     link = await two.link(2, 1)
     with pytest.raises(StorageError, match="no snapshot could be made for a learner"):
         await trees.send(link, E1 + 6)

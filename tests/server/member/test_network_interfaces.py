@@ -72,7 +72,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_what_a_host_means(host: str, others: tuple[str, ...], expected: tuple[str, ...], remark: str) -> None:
-    assert network_interfaces.meant(host, others) == (expected, remark)
+    assert network_interfaces.interfaces_for(host, others) == (expected, remark)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_an_interface_that_was_chosen_for_clients_stays_the_only_one() -> None:
 def test_of_one_port_all_interfaces_are_enough(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     places = [("zk1", 2888), ("nobody", 2888), ("zk1", 2889), ("10.1.0.1", 2889), ("zk1", 2889)]
-    assert network_interfaces.to_listen_at(places, ["zk2"]) == [
+    assert network_interfaces.bind_addresses(places, ["zk2"]) == [
         ("0.0.0.0", 2888),
         ("10.0.0.1", 2889),
         ("10.1.0.1", 2889),

@@ -9,7 +9,7 @@ from tests.replica.ensemble import Ensemble
 from zkstore.replica.figures import Stats
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import Scrape
-from zkstore.server.metrics.reading import for_mntr, for_page, measured
+from zkstore.server.metrics.reading import for_mntr, for_web_ui, measured
 from zkstore.server.metrics.table import MNTR_LINES, SECTIONS
 from zkstore.summary import Summary
 
@@ -80,6 +80,6 @@ def test_mntr_has_a_leaders_figures_early_on_a_leader_and_as_zero_on_a_standalon
 
 def test_the_page_gets_the_figures_that_it_shows_with_the_values_of_mntr() -> None:
     server = RecordedServer()
-    figures = for_page(server)
+    figures = for_web_ui(server)
     assert figures.keys() >= {"uptime", "watch_count", "history_used_bytes", "history_budget_bytes", "avg_fsynctime"}
     assert figures.items() <= for_mntr(server).items()

@@ -83,7 +83,7 @@ def stored(file: Path, name: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def read(file: Path, name: bytes) -> list[tuple[bytes, bytes]]:
-    """The same by `Structure.columns`, and all else looked at, too."""
+    """The same by `StructureCheck.columns`, and all else looked at, too."""
     with structure.opened(file) as opened:
         found = [row for keys, values in opened.columns(name) for row in zip(keys, values, strict=True)]
         opened.finish()

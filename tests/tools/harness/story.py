@@ -24,7 +24,7 @@ from zkstore.model.txns import (
     Txn,
 )
 from zkstore.past.asker import HistoryAccess
-from zkstore.server.history.reader import HistoryReader, Question
+from zkstore.server.history.reader import HistoryQuery, HistoryReader
 from zkstore.wire import jute, segment
 from zkstore.wire.history import HISTORY, HistoryRequest, Kind
 from zkstore.wire.multi import TERMINATOR, MultiRequest, Op, encode_error, encode_result
@@ -192,7 +192,7 @@ class Teller:
         """A request for history, answered as a server does."""
         request, tree = HistoryRequest(kind, zxid, path), self.story.tree
         past = HistoryReader(Recollection(self.history), lambda: tree)
-        asked = Question(request, HistoryAccess(self.channel.identities), tree.zxid)
+        asked = HistoryQuery(request, HistoryAccess(self.channel.identities), tree.zxid)
         return self.answer(self.ask(HISTORY, request), tree.zxid, *past.execute(asked))
 
     def sync(self, zxid: int | None = None) -> Call:

@@ -24,7 +24,7 @@ from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
 from zkstore import quick
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 
 pytestmark = [pytest.mark.first, pytest.mark.request_path]
 
@@ -102,13 +102,13 @@ def test_the_same_seed_gives_the_same_run() -> None:
 def test_the_compiled_passes_take_part_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     with_passes = [first_run(seed) for seed in (*REPEATED, FULL)]
     in_python = []
-    propose_set = Leading.propose_set
+    propose_set = LeaderRole.propose_set
 
-    def counting(leading: Leading, *arguments: Any) -> Any:
+    def counting(leading: LeaderRole, *arguments: Any) -> Any:
         in_python.append(leading.replica.extension is None)
         return propose_set(leading, *arguments)
 
-    monkeypatch.setattr(Leading, "propose_set", counting)
+    monkeypatch.setattr(LeaderRole, "propose_set", counting)
     run_serving(REPEATED[0])
     left_by_the_passes = len(in_python)
     monkeypatch.setenv("ZKSTORE_COMPILED", "false")

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.trials import trials
 from tests.zab.election.voting import SETTINGS, members
 from zkstore.wire.messages import Vote
-from zkstore.zab.election import Voting
+from zkstore.zab.election import FastLeaderElection
 from zkstore.zab.membership import Membership
 
 STEP_MS = 20
@@ -22,7 +22,7 @@ PATIENCE_MS = 600
 class Host:
     """One server: its election, and as much of what comes after it as an election can see."""
 
-    election: Voting
+    election: FastLeaderElection
     position: tuple[int, int]
     waiting_since_ms: int = 0
     epoch: int | None = None
@@ -49,7 +49,7 @@ class Net:
     epochs: int = 10
 
     def boot(self, server_id: int, position: tuple[int, int]) -> None:
-        host = self.hosts[server_id] = Host(Voting(server_id, SETTINGS), position)
+        host = self.hosts[server_id] = Host(FastLeaderElection(server_id, SETTINGS), position)
         host.election.configure(self.config)
         host.look(self.now_ms)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from tests.zab.election.voting import looking, members, told, vote
 from zkstore.wire.messages import FOLLOWING, LEADING, LOOKING
-from zkstore.zab.election import Voting
+from zkstore.zab.election import FastLeaderElection
 
 FIVE = members(5)
 
 
-def tick_for(election: Voting, duration_ms: int) -> None:
+def tick_for(election: FastLeaderElection, duration_ms: int) -> None:
     """Let time pass in which nobody says anything."""
     while (due_ms := election.next_due_ms) is not None and due_ms <= duration_ms:
         election.tick(due_ms)

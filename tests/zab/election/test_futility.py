@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tests.zab.election.voting import deliver, looking, members, vote
 from zkstore.wire.messages import FOLLOWING, LEADING
-from zkstore.zab.election import Voting
+from zkstore.zab.election import FastLeaderElection
 
 
-def decided(server_id: int) -> Voting:
+def decided(server_id: int) -> FastLeaderElection:
     """One of five, of which all elected the last."""
     elections = {n: looking(n, members(5)) for n in range(1, 6)}
     deliver(elections, 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.zab.election.voting import SETTINGS, deliver, looking, members, told, vote
 from zkstore.wire import message_codec
 from zkstore.wire.messages import FOLLOWING, LEADING, OBSERVING
-from zkstore.zab.election import GUESTS_MAX, ROUND_MAX, Voting
+from zkstore.zab.election import GUESTS_MAX, ROUND_MAX, FastLeaderElection
 from zkstore.zab.membership import parse
 
 
@@ -49,7 +49,7 @@ def test_a_stranger_who_looks_is_told_of_the_leader() -> None:
 
 def test_while_a_change_is_pending_quorums_of_both_configurations_must_agree() -> None:
     old, new = members(3), parse("server.3=h3:1:2\nserver.4=h4:1:2\nserver.5=h5:1:2")
-    election = Voting(3, SETTINGS)
+    election = FastLeaderElection(3, SETTINGS)
     election.configure(old, new)
     election.start(0, 1, 1)
     assert set(told(election)) == {1, 2, 4, 5}
@@ -94,7 +94,7 @@ def test_votes_for_nobody_are_no_votes() -> None:
 
 def test_a_voter_that_does_not_know_yet_that_it_is_one_gives_the_vote_that_others_need() -> None:
     old, new = members(3), parse("server.1=h1:1:2\nserver.3=h3:1:2")
-    elections = {n: Voting(n, SETTINGS) for n in (1, 2, 3)}
+    elections = {n: FastLeaderElection(n, SETTINGS) for n in (1, 2, 3)}
     for n in (1, 2):
         elections[n].configure(old, new)  # The first change made the third server a voter, the second one needs it.
     elections[3].configure(members(2, 1))
@@ -112,10 +112,10 @@ def test_an_observer_does_not_stand() -> None:
     assert told(observer)[2].leader == 1
 
 
-def with_pending() -> dict[int, Voting]:
+def with_pending() -> dict[int, FastLeaderElection]:
     """Three voters of the first configuration; a fourth is one in a pending change that only two servers know."""
     old, new = members(3), members(4, 0, "version=5")
-    elections = {n: Voting(n, SETTINGS) for n in (1, 3, 4)}
+    elections = {n: FastLeaderElection(n, SETTINGS) for n in (1, 3, 4)}
     elections[1].configure(old)
     for n in (3, 4):
         elections[n].configure(old, new)

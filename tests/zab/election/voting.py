@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zkstore.wire.messages import LOOKING, VOTE, Vote
-from zkstore.zab.election import ElectionSettings, Voting
+from zkstore.zab.election import ElectionSettings, FastLeaderElection
 from zkstore.zab.membership import Membership, parse
 
 SETTINGS = ElectionSettings(finalize_ms=100, resend_min_ms=200, resend_max_ms=2000)
@@ -15,9 +15,9 @@ def members(voters: int, observers: int = 0, extra: str = "") -> Membership:
     return parse("\n".join(f"server.{n}=h{n}:1:2:{role}" for n, role in enumerate(roles, 1)) + "\n" + extra)
 
 
-def looking(server_id: int, config: Membership, adopted_epoch: int = 0, last_zxid: int = 0) -> Voting:
+def looking(server_id: int, config: Membership, adopted_epoch: int = 0, last_zxid: int = 0) -> FastLeaderElection:
     """A server that has just begun to look."""
-    election = Voting(server_id, SETTINGS)
+    election = FastLeaderElection(server_id, SETTINGS)
     election.configure(config)
     election.start(0, adopted_epoch, last_zxid)
     return election
@@ -28,14 +28,14 @@ def vote(sender: int, leader: int, *, state: int = LOOKING, round: int = 1, epoc
     return Vote(VOTE, sender, state, round, leader, epoch, zxid, 0)
 
 
-def told(election: Voting) -> dict[int, Vote]:
+def told(election: FastLeaderElection) -> dict[int, Vote]:
     """The newest vote for each server that was told something since the last call."""
     newest = {gossip.to: gossip.vote for gossip in election.gossip}
     election.gossip.clear()
     return newest
 
 
-def deliver(elections: dict[int, Voting], now_ms: int) -> None:
+def deliver(elections: dict[int, FastLeaderElection], now_ms: int) -> None:
     """Everything said, until nobody says anything more."""
     while gossip := [item for election in elections.values() for item in election.gossip]:
         for election in elections.values():

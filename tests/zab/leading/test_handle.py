@@ -6,14 +6,24 @@ import pytest
 
 from tests.zab.script import ENSEMBLE, ack, new_leader_ack
 from zkstore.wire import messages as m
-from zkstore.zab.leading.handle import ASKED, FEEDING, INSTALLING, JOINED, PLACED, SNAPSHOT, TRUNCATING, WAITING, Handle
+from zkstore.zab.leading.handle import (
+    ASKED,
+    FEEDING,
+    INSTALLING,
+    JOINED,
+    PLACED,
+    SNAPSHOT,
+    TRUNCATING,
+    WAITING,
+    LearnerHandler,
+)
 
 STAGES = (WAITING, JOINED, ASKED, PLACED, TRUNCATING, SNAPSHOT, INSTALLING, FEEDING)
 
 
-def handle_at(stage: int) -> Handle:
+def handle_at(stage: int) -> LearnerHandler:
     """Told of epoch 3; its log ends at 10, and it was sent everything up to 20."""
-    handle = Handle(1, 0)
+    handle = LearnerHandler(1, 0)
     handle.stage, handle.epoch = stage, 3
     handle.point, handle.sent = (10, 0), (20, 0)
     return handle

@@ -8,7 +8,7 @@ from tests.zab.harness import make_chain, members
 from tests.zab.script import ENSEMBLE, LeaderScript, ack, kinds, leading, new_leader_ack
 from zkstore import limits
 from zkstore.wire import messages as m
-from zkstore.wire.versions import SPOKEN
+from zkstore.wire.versions import SUPPORTED
 from zkstore.zab import effects as fx
 
 E1 = 1 << 32
@@ -19,7 +19,7 @@ E1 = 1 << 32
     [
         (
             m.Join(m.JOIN, 9, 2, ENSEMBLE, 0, 0),
-            f"speaks version 9 between servers; this one speaks {SPOKEN}",
+            f"speaks version 9 between servers; this one speaks {SUPPORTED}",
         ),
         (m.Join(m.JOIN, m.VERSION, 1, ENSEMBLE, 0, 0), "another server also has the id 1"),
         (m.Join(m.JOIN, m.VERSION, 2, ENSEMBLE, 0, 7), "has a newer configuration (version 0x7)"),

@@ -92,7 +92,7 @@ def test_another_history_at_the_same_zxid_is_refused_and_never_cut() -> None:
     script, answers = joined(CHAIN, point(1)[0], 99)
     assert len(answers) == 1 and isinstance(answers[0], m.Refusal)
     assert "differ at zxid 0x100000002" in answers[0].reason == script.hung_up(30)
-    assert script.all(fx.Note)
+    assert script.all(fx.LogLine)
 
 
 def test_a_rejoining_follower_ahead_of_the_leaders_own_disk_keeps_what_it_has() -> None:

@@ -109,7 +109,7 @@ def test_an_epoch_that_was_promised_before_is_answered_without_counting() -> Non
 def test_a_server_of_no_ensemble_belongs_to_the_leaders_before_it_answers(epoch: int) -> None:
     script = joining(ensemble_id=None)
     assert script.receive(new_epoch(epoch)) == []
-    assert script.asked[0] == fx.Belong(ENSEMBLE)
+    assert script.asked[0] == fx.SetEnsembleId(ENSEMBLE)
     script.disk_step()
     assert bool(script.sent()) == (epoch == 4), "the promise is still to come"
     script.disk_all()

@@ -8,7 +8,7 @@ from tests.zab.harness import make_chain, make_segment
 from tests.zab.script import ENSEMBLE, LINK, LearnerScript, joining, new_epoch, proposal
 from zkstore.wire import messages as m
 from zkstore.zab import effects as fx
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 
 E5 = 5 << 32
 E4 = 4 << 32
@@ -54,7 +54,7 @@ def test_an_ensemble_id_that_never_came_to_an_epoch_is_replaced() -> None:
         (None, (6 << 32) + 1, "at stage"),
     ],
 )
-def test_a_segment_that_does_not_continue_the_log_is_refused(after: Point | None, zxid: int, reason: str) -> None:
+def test_a_segment_that_does_not_continue_the_log_is_refused(after: LogPosition | None, zxid: int, reason: str) -> None:
     script = LearnerScript(*make_chain(E4 + 1), promised=4, adopted=4).syncing()
     script.receive(proposal(after or script.core.end, zxid))
     assert reason in (script.core.leaving or "") and script.hung_up() == script.core.leaving

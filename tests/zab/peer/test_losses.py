@@ -251,7 +251,9 @@ def test_a_server_that_has_stopped_itself_takes_nothing_any_more(server_id: int)
     assert node.peer.is_stopped and not node.peer.can_propose
     assert [stop.invariant for stop in node.stops] == ["I4"]
     assert (node.disk.end, (node.disk.promised, node.disk.adopted)) == (end, epochs)
-    assert not any(isinstance(effect, fx.HangUp | fx.Look) for effect in node.story[node.story.index(node.stops[0]) :])
+    assert not any(
+        isinstance(effect, fx.CloseLink | fx.Look) for effect in node.story[node.story.index(node.stops[0]) :]
+    )
 
 
 def test_a_log_of_an_epoch_that_was_promised_and_not_adopted_is_taken_for_what_it_is() -> None:

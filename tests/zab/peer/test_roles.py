@@ -29,17 +29,17 @@ def test_a_waiting_learner_that_says_more_or_waits_too_long_is_hung_up() -> None
     node.boot()
     node.call("accepted", 5)
     node.call("received", 5, messages.Ack(messages.ACK, 1))
-    assert any(isinstance(effect, fx.HangUp) and effect.link == 5 for effect in node.story)
+    assert any(isinstance(effect, fx.CloseLink) and effect.link == 5 for effect in node.story)
     node.call("accepted", 6)
     node.call("received", 99, messages.Ack(messages.ACK, 1))
     world.run(20_000, step_ms=1_000)
-    assert fx.HangUp(6, "server 3 has no leader yet") in node.story
+    assert fx.CloseLink(6, "server 3 has no leader yet") in node.story
     for link in range(100, 165):
         node.call("accepted", link)
-    assert fx.HangUp(164, "64 learners are already waiting") in node.story
+    assert fx.CloseLink(164, "64 learners are already waiting") in node.story
     node.call("broke", 100)
     node.call("accepted", 165)
-    assert not any(isinstance(effect, fx.HangUp) and effect.link == 165 for effect in node.story)
+    assert not any(isinstance(effect, fx.CloseLink) and effect.link == 165 for effect in node.story)
 
 
 def test_who_follows_turns_learners_away() -> None:
@@ -47,7 +47,7 @@ def test_who_follows_turns_learners_away() -> None:
     follower = next(node for node in world.nodes.values() if node is not world.leader())
     follower.call("accepted", 77)
     reason = f"server {follower.server_id} follows server {world.leader().server_id}"
-    assert follower.story[-1] == fx.HangUp(77, reason)
+    assert follower.story[-1] == fx.CloseLink(77, reason)
 
 
 def test_a_vote_with_this_servers_id_is_noted() -> None:

@@ -10,7 +10,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CREATE_SESSION, DELETE, SET_DATA, CreateSessionTxn, CreateTxn, DeleteTxn
 from zkstore.model.txns import SetDataTxn as SetData
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
 
@@ -122,7 +122,7 @@ class Sample:
 
 
 def _stop(store: Store, tree: Tree) -> None:
-    store.close(CleanNote(tree.zxid, tree.digest, _TIME_MS))
+    store.close(ShutdownMarker(tree.zxid, tree.digest, _TIME_MS))
 
 
 def _content(path: Path) -> dict[str, bytes]:

@@ -25,9 +25,9 @@ from zkstore import system
 from zkstore.errors import DiskFullError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.storage.checked_json import CleanNote
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.store import Store
 from zkstore.wire import segment as segments_
 from zkstore.wire.messages import LOST
@@ -63,7 +63,7 @@ class Desk:
         """Stop in order."""
         tree = self.writer.tree
         self.is_open = False
-        self.store.close(CleanNote(tree.zxid, tree.digest, 1) if with_note else None)
+        self.store.close(ShutdownMarker(tree.zxid, tree.digest, 1) if with_note else None)
 
     def append(self, times: int) -> None:
         """Single segments mostly, now and then some that share a commit, and a big one."""
@@ -91,7 +91,7 @@ class Desk:
         rows = list(writer.tree.records.items())
         for at in range(0, len(rows), _ROWS):
             incoming.put_incoming(rows[at : at + _ROWS])
-        mark = Mark(writer.tree.zxid, writer.tree.digest, writer.crc, restarts_log=True)
+        mark = ImageMark(writer.tree.zxid, writer.tree.digest, writer.crc, restarts_log=True)
         incoming.finish(mark, dict(writer.tree.sessions))
         self.store.install(incoming)
         self.writer = writer

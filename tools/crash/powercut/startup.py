@@ -109,12 +109,12 @@ def _look(store: Store, recovered: Recovered) -> FoundState:
 def unprobed() -> Iterator[None]:
     """Starts do without the look by a child process, which takes longer than all the rest. The images that need it
     are looked at by a process of their own."""
-    original = probe.refuse_fatal
-    probe.refuse_fatal = lambda path: None
+    original = probe.check_in_subprocess
+    probe.check_in_subprocess = lambda path: None
     try:
         yield
     finally:
-        probe.refuse_fatal = original
+        probe.check_in_subprocess = original
 
 
 @cache

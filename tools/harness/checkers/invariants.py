@@ -15,7 +15,7 @@ from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.wire.messages import LOOKING, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
 from zkstore.wire.segment import Segment
 from zkstore.zab import invariant_names
-from zkstore.zab.log_reader import BEGINNING, Point, SegmentChain
+from zkstore.zab.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.zab.membership import Membership
 
 _SEEN: Final = "I1 I2 I3 I4 I5 I6 I8 I9 I11 I12 I13 I14 I15 I16 I18 I21 R2 R3 R6 R17"
@@ -77,7 +77,7 @@ class Observer:
     def __init__(self, config: Membership) -> None:
         self.violations: list[Violation] = []
         self.counts: dict[str, int] = dict.fromkeys(INVARIANTS, 0)
-        self.committed: list[Point] = [BEGINNING]
+        self.committed: list[LogPosition] = [BEGINNING]
         self.config = config
         self.disks: dict[int, Facts] = {}
         self.leaders: dict[int, int] = {}
@@ -85,7 +85,7 @@ class Observer:
         self._position: dict[int, int] = {}
         self._proposed: dict[int, tuple[int, int]] = {}
         self._last_proposed: dict[int, int] = {}
-        self._configs: dict[Point, Membership] = {}
+        self._configs: dict[LogPosition, Membership] = {}
         self._epochs: dict[int, tuple[int, int]] = {}
         self._floor: dict[int, int] = {}
         self._answered: dict[int, int] = {}
@@ -268,7 +268,7 @@ class Observer:
             self._commit(server_id, segment, point)
         self._position[server_id] = position + 1
 
-    def _commit(self, server_id: int, segment: Segment, point: Point) -> None:
+    def _commit(self, server_id: int, segment: Segment, point: LogPosition) -> None:
         """It is the first to apply this."""
         first, prev = segment.first_zxid, segment.prev_zxid
         is_same_epoch = epoch_of(first) == epoch_of(prev)
@@ -328,5 +328,5 @@ class Observer:
             del self._asked[key]
 
 
-def _holds(log: SegmentChain, point: Point) -> bool:
+def _holds(log: SegmentChain, point: LogPosition) -> bool:
     return log.start[0] > point[0] or log.end_at_or_before(point[0]) == point

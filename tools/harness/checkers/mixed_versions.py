@@ -14,7 +14,7 @@ from zkstore.model.txns import CREATE_OVERFLOWING, Change, MultiTxn, Txn
 from zkstore.wire import segment as segments
 from zkstore.wire.segment import Segment
 from zkstore.wire.versions import FIRST, OVERFLOWING
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 
 STANDSTILL_US_MAX: Final = 1_000_000
 
@@ -24,7 +24,7 @@ class Releases:
 
     def __init__(self, observer: Observer) -> None:
         self._observer = observer
-        self._versions: dict[Point, int] = {}
+        self._versions: dict[LogPosition, int] = {}
 
     def takes_part(self, server_id: int, ensemble_version: int, most: int) -> None:
         """A server that speaks up to version `most` belongs to an ensemble that may write that version."""

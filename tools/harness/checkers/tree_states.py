@@ -86,7 +86,7 @@ class States:
 
 
 class TreeState:
-    """A tree as of one zxid: a `server.history.copy_rights.TreeThen`."""
+    """A tree as of one zxid: a `server.history.copy_rights.FullTree`."""
 
     def __init__(self, states: States, zxid: int) -> None:
         self._states = states
@@ -95,7 +95,7 @@ class TreeState:
         self.sessions = states.sessions(zxid)
 
     def get(self, path: bytes) -> bytes | None:
-        """See `TreeThen`, also for what follows."""
+        """See `FullTree`, also for what follows."""
         return self._states.get(path, self.zxid)
 
     def znodes(self, *, after: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:

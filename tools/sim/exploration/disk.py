@@ -15,7 +15,7 @@ from zkstore.wire import segment as segments
 from zkstore.wire.messages import ENROLLED
 from zkstore.wire.segment import Segment
 from zkstore.zab import effects as fx
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 from zkstore.zab.membership import Membership, parse
 from zkstore.zab.settings import DurableState
 
@@ -40,7 +40,7 @@ def new_config(segment: Segment) -> Membership | None:
     return membership(voters, segment.last_zxid) if voters else None
 
 
-def new_segment(server_id: int, zxid: int, prev: Point, committed_zxid: int, voters: Iterable[int]) -> Segment:
+def new_segment(server_id: int, zxid: int, prev: LogPosition, committed_zxid: int, voters: Iterable[int]) -> Segment:
     """What only this server proposes there."""
     txn = ErrorTxn(ERROR, server_id, 0, 0, sum(1 << voter for voter in voters))
     return segments.encode(
@@ -59,18 +59,18 @@ class SmallDisk:
     adopted_epoch: int = 0
     ensemble_id: bytes | None = None
     enrolment: int = ENROLLED
-    points: tuple[Point, ...] = (BEGINNING,)
+    points: tuple[LogPosition, ...] = (BEGINNING,)
     log: list[Segment] = field(default_factory=list)
-    start: Point = BEGINNING
+    start: LogPosition = BEGINNING
     config: Membership | None = None
     arriving: tuple[tuple[bytes, bytes], ...] = ()
 
     @property
-    def end(self) -> Point:
+    def end(self) -> LogPosition:
         """The end of the last segment."""
         return self.points[-1]
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """See `History`."""
         ends = [self.start, *((segment.last_zxid, segment.crc) for segment in self.log)]
         return max((end for end in ends if end[0] <= zxid), default=None)
@@ -104,7 +104,7 @@ class SmallDisk:
         points = tuple((zxid.to_bytes(8), crc.to_bytes(8)) for zxid, crc in upto)
         return points if self.config is None else (*points, (_CONFIG, self.config.format().encode()))
 
-    def write(self, effect: fx.DiskEffect) -> tuple[Point, ...]:
+    def write(self, effect: fx.DiskEffect) -> tuple[LogPosition, ...]:
         """Do one thing; returns the points that are gone."""
         before = self.points
         match effect:
@@ -114,13 +114,13 @@ class SmallDisk:
                 self.adopted_epoch = epoch
                 if enrols:
                     self.enrolment = ENROLLED
-            case fx.Belong(ensemble_id):
+            case fx.SetEnsembleId(ensemble_id):
                 self.ensemble_id = ensemble_id
             case fx.Append(segment):
                 assert (segment.prev_zxid, segment.prev_crc) == self.end, "an append that does not fit"
                 self.log.append(segment)
                 self.points += ((segment.last_zxid, segment.crc),)
-            case fx.Cut(zxid):
+            case fx.TruncateLog(zxid):
                 self.log = [segment for segment in self.log if segment.last_zxid <= zxid]
                 self.points = tuple(point for point in self.points if point[0] <= zxid)
             case fx.InstallRows(rows):

@@ -33,7 +33,7 @@ from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 from zkstore.zab.quorums import Majority
 
 
@@ -52,11 +52,11 @@ class Knowledge(NamedTuple):
         configs: (point, voters) of every reconfiguration that was proposed.
     """
 
-    committed: tuple[Point, ...] = (BEGINNING,)
-    proposed: frozenset[Point] = frozenset({BEGINNING})
+    committed: tuple[LogPosition, ...] = (BEGINNING,)
+    proposed: frozenset[LogPosition] = frozenset({BEGINNING})
     leaders: frozenset[tuple[int, int]] = frozenset()
     adopted: frozenset[tuple[int, int]] = frozenset()
-    configs: frozenset[tuple[Point, frozenset[int]]] = frozenset()
+    configs: frozenset[tuple[LogPosition, frozenset[int]]] = frozenset()
 
 
 class DiskView(NamedTuple):
@@ -64,7 +64,7 @@ class DiskView(NamedTuple):
 
     promised_epoch: int
     adopted_epoch: int
-    points: tuple[Point, ...]
+    points: tuple[LogPosition, ...]
 
 
 class SmallObserver:
@@ -91,7 +91,7 @@ class SmallObserver:
             adopted = self.knowledge.adopted | {(after.adopted_epoch, server)}
             self.knowledge = self.knowledge._replace(adopted=adopted)
 
-    def dropped(self, server: int, points: tuple[Point, ...]) -> None:
+    def dropped(self, server: int, points: tuple[LogPosition, ...]) -> None:
         """Segments were removed from a log."""
         gone = set(points) & set(self.knowledge.committed)
         if gone:
@@ -116,7 +116,7 @@ class SmallObserver:
                         f" {sorted(voters)}",
                     )
 
-    def _voters_at(self, committed: tuple[Point, ...]) -> frozenset[int]:
+    def _voters_at(self, committed: tuple[LogPosition, ...]) -> frozenset[int]:
         """The voters, once this is committed."""
         configs = dict(self.knowledge.configs)
         return next((configs[point] for point in reversed(committed) if point in configs), self.voters)
@@ -133,14 +133,14 @@ class SmallObserver:
         if disk.points[-1][0] < zxid:
             _broken("I11", f"server {server} acknowledged {zxid:#x}; on its disk: {disk}")
 
-    def adoption_acknowledged(self, server: int, epoch: int, initial: Point, disk: DiskView) -> None:
+    def adoption_acknowledged(self, server: int, epoch: int, initial: LogPosition, disk: DiskView) -> None:
         """NewLeaderAck was sent; `initial` is the end of the history that NewLeader named."""
         if disk.adopted_epoch != epoch or initial not in disk.points:
             _broken("I12", f"server {server} acknowledged epoch {epoch} and {_text([initial])}; on its disk: {disk}")
 
     # --- roles ------------------------------------------------------------------------------------
 
-    def led(self, server: int, epoch: int, log: tuple[Point, ...]) -> None:
+    def led(self, server: int, epoch: int, log: tuple[LogPosition, ...]) -> None:
         """A leader is established; `log` is its history then."""
         known = self.knowledge
         others = {other for led, other in known.leaders if led == epoch}
@@ -168,8 +168,8 @@ class SmallObserver:
         self,
         server: int,
         epoch: int,
-        point: Point,
-        applied: tuple[Point, ...],
+        point: LogPosition,
+        applied: tuple[LogPosition, ...],
         voters: frozenset[int] | None = None,
     ) -> None:
         """A leader proposed a segment, having applied `applied`; `voters` is who shall vote from then on."""
@@ -185,7 +185,7 @@ class SmallObserver:
         configs = known.configs if voters is None else known.configs | {(point, voters)}
         self.knowledge = known._replace(proposed=known.proposed | {point}, configs=configs)
 
-    def applied(self, server: int, points: tuple[Point, ...]) -> None:
+    def applied(self, server: int, points: tuple[LogPosition, ...]) -> None:
         """A server has applied all of these, oldest first, since the beginning."""
         known = self.knowledge
         if not (_begins_with(points, known.committed) or _begins_with(known.committed, points)):
@@ -205,9 +205,9 @@ def _broken(invariant: str, text: str) -> NoReturn:
     raise InvariantBroken(f"{invariant}: {text}")
 
 
-def _begins_with(points: tuple[Point, ...], beginning: tuple[Point, ...]) -> bool:
+def _begins_with(points: tuple[LogPosition, ...], beginning: tuple[LogPosition, ...]) -> bool:
     return points[: len(beginning)] == beginning
 
 
-def _text(points: Iterable[Point]) -> str:
+def _text(points: Iterable[LogPosition]) -> str:
     return "[" + ", ".join(f"{zxid:#x}/{crc:08x}" for zxid, crc in sorted(points)) + "]"

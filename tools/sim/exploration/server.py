@@ -35,7 +35,7 @@ from zkstore.wire.messages import (
     Vote,
 )
 from zkstore.zab import effects as fx
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.peer import Peer
 from zkstore.zab.settings import PeerSettings
@@ -104,11 +104,11 @@ class SmallServer:
     disk: SmallDisk
     peer: Peer | None = None
     work: deque[fx.DiskEffect] = field(default_factory=deque)
-    history: tuple[Point, ...] = (BEGINNING,)
+    history: tuple[LogPosition, ...] = (BEGINNING,)
     round: int = 0
     links: int = 0
     leading: int | None = None
-    initial: Point = BEGINNING
+    initial: LogPosition = BEGINNING
     configs: tuple[Membership, ...] = ()
     out: list[Output] = field(default_factory=list)
 
@@ -223,7 +223,7 @@ class SmallServer:
         self._peer.tick()
         self._take()
 
-    def _applied(self) -> tuple[Point, ...]:
+    def _applied(self) -> tuple[LogPosition, ...]:
         return tuple(point for point in self.history if point[0] <= self._peer.committed_zxid)
 
     def _tell(self, name: str, *arguments: Any) -> None:
@@ -252,16 +252,16 @@ class SmallServer:
             case fx.Send(link, message):
                 self._check(message)
                 self.out.append(Sent(link, message))
-            case fx.HangUp(link):
+            case fx.CloseLink(link):
                 self.out.append(Sent(link, None))
             case fx.SendSnapshot(link):
                 self._send_snapshot(link)
             case (
                 fx.Promise()
                 | fx.Adopt()
-                | fx.Belong()
+                | fx.SetEnsembleId()
                 | fx.Append()
-                | fx.Cut()
+                | fx.TruncateLog()
                 | fx.InstallBegin()
                 | fx.InstallRows()
                 | fx.Install()

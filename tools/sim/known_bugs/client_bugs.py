@@ -19,9 +19,9 @@ from zkstore.client.operations import Operations
 from zkstore.client.recipes import claim, lock, mirror_sources
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.mirror_copy import Copy
-from zkstore.client.recipes.protected import ProtectedZnode, children_or_none, retry
-from zkstore.client.recipes.shapes import places_of
+from zkstore.client.recipes.mirror_copy import MirrorCopy
+from zkstore.client.recipes.protected import ProtectedZnode, children_or_empty, retry
+from zkstore.client.recipes.shapes import parse_contenders
 from zkstore.client.session.deadline import Deadline
 from zkstore.client.session.session import Session
 from zkstore.errors import ConnectionLossError, NoNodeError
@@ -100,7 +100,7 @@ def unlocks_twice(patches: Patches) -> None:
         except NoNodeError:
             return False
         except ConnectionLossError:
-            for first in places_of(await children_or_none(self._ops, self._parent))[:1]:
+            for first in parse_contenders(await children_or_empty(self._ops, self._parent))[:1]:
                 await original(self, first.znode)
             await original(self, name)
         return True
@@ -137,7 +137,7 @@ def sorts_by_number(patches: Patches) -> None:
     """After 2147483647 came a lower number. The newcomer saw itself first in line while another held the lock."""
 
     async def in_order(ops: object, path: str, names: list[str], czxids: object) -> Any:
-        return places_of(names)
+        return parse_contenders(names)
 
     patches.set(claim, "in_order", in_order)
 
@@ -217,7 +217,7 @@ _WRONG_COPY = {"true copy", "each change once", "turn at last"}
 def compares_versions(patches: Patches) -> None:
     """A znode that was made anew had version 0 again. The copy saw no change and kept the old data."""
 
-    def compare(self: Copy, found: dict[str, Any], zxid: int, *, is_exact: bool) -> Any:
+    def compare(self: MirrorCopy, found: dict[str, Any], zxid: int, *, is_exact: bool) -> Any:
         same = {
             path: old
             for path, old in self.znodes.items()
@@ -226,19 +226,19 @@ def compares_versions(patches: Patches) -> None:
         }
         return original(self, {**found, **same}, zxid, is_exact=is_exact)
 
-    original = patches.set(Copy, "compare", compare)
+    original = patches.set(MirrorCopy, "compare", compare)
 
 
 @trap("a copy trusts its persistent watch after a reconnection", "Accumulo 5256", _WRONG_COPY, CUT_OFF, recipe="mirror")
 def misses_the_gap(patches: Patches) -> None:
     """The watch was set again, and nothing was read again. What had happened meanwhile never reached the copy."""
 
-    def begin(self: Any, link: mirror_sources.Link, connection: int) -> None:
+    def begin(self: Any, link: mirror_sources.MirrorUpdater, connection: int) -> None:
         original(self, link, connection)
         if link.copy.zxid >= 0:
             self._due.clear()
 
-    original = patches.set(mirror_sources._Watching, "__init__", begin)
+    original = patches.set(mirror_sources._WatchSource, "__init__", begin)
 
 
 TRAPS = tuple(value for value in list(globals().values()) if isinstance(value, Exhibit))

@@ -11,15 +11,15 @@ from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
 from zkstore import quick
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.learning import Learning
+from zkstore.replica.learning import LearnerRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.wire.messages import ENROLLED, FORWARD, POSITION, Forward, Position, SnapshotEnd, Vote
 from zkstore.wire.opcodes import Opcode
 from zkstore.zab import own_lines
-from zkstore.zab.effects import Adopt, Append, DiskEffect, GoOver, Install
-from zkstore.zab.election import Voting
+from zkstore.zab.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
+from zkstore.zab.election import FastLeaderElection
 from zkstore.zab.leading import broadcast
 from zkstore.zab.leading.leader import SYNCING, Leader
 from zkstore.zab.learning import learner
@@ -31,7 +31,7 @@ from zkstore.zab.peer import Peer
 
 def without_patience(patches: Patches) -> None:
     """A server that has looked for a while takes a leader at its word. That would hide the bug, so turn it off."""
-    patches.set(Voting, "_is_late", False)
+    patches.set(FastLeaderElection, "_is_late", False)
 
 
 @exhibit(
@@ -68,12 +68,12 @@ def counts_by_old_members(patches: Patches) -> None:
     for the votes of servers that were gone for good, and did not believe the new one, which it did not know."""
     without_patience(patches)
 
-    def heard(self: Voting, vote: Vote, now_ms: int) -> str | None:
+    def heard(self: FastLeaderElection, vote: Vote, now_ms: int) -> str | None:
         """As if nobody's configuration were newer."""
         wrong: str | None = original(self, vote._replace(config_version=0), now_ms)
         return wrong
 
-    original = patches.set(Voting, "receive_vote", heard)
+    original = patches.set(FastLeaderElection, "receive_vote", heard)
 
 
 @exhibit(
@@ -309,7 +309,7 @@ def answers_exchanged(patches: Patches) -> None:
     """Requests that were committed were matched to those that waited by their order, and two orders could differ. A
     client got the answer that was meant for another one."""
 
-    def claim(self: Learning, txns: Any, claims: tuple[Any, ...]) -> list[Proposal]:
+    def claim(self: LearnerRole, txns: Any, claims: tuple[Any, ...]) -> list[Proposal]:
         """Two neighbours of one opcode exchange tickets, where their conversations have nothing else here."""
         waiting = [self._forwarded[ticket] for _, ticket, _, _ in claims]
         asking = [proposal.conversation for proposal in waiting]
@@ -323,7 +323,7 @@ def answers_exchanged(patches: Patches) -> None:
         proposals: list[Proposal] = original(self, txns, claims)
         return proposals
 
-    original = patches.set(Learning, "match_proposals", claim)
+    original = patches.set(LearnerRole, "match_proposals", claim)
 
 
 @exhibit(
@@ -338,7 +338,7 @@ def carried_out_twice(patches: Patches) -> None:
     it had asked for one."""
     patches.set(quick, "extension", None)  # They would forward most sets themselves.
 
-    def forward(self: Learning, conversation: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+    def forward(self: LearnerRole, conversation: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         """Some sets of data go twice; for the second answer nobody waits."""
         proposal: Proposal = original(self, conversation, session_id, xid, opcode, body)
         if opcode == Opcode.SET_DATA and self._ticket % 16 == 0:
@@ -348,7 +348,7 @@ def carried_out_twice(patches: Patches) -> None:
             self._ensemble.relay(self._link, again)
         return proposal
 
-    original = patches.set(Learning, "_forward", forward)
+    original = patches.set(LearnerRole, "_forward", forward)
 
 
 # --- releases -------------------------------------------------------------------------------------
@@ -386,7 +386,9 @@ def past_forgotten(patches: Patches) -> None:
 
     def forget(self: StateMachine) -> None:
         note_version(self)
-        self.effects = [GoOver(one.version) if isinstance(one, GoOver) else one for one in self.effects]
+        self.effects = [
+            SetEnsembleVersion(one.version) if isinstance(one, SetEnsembleVersion) else one for one in self.effects
+        ]
 
     patches.set(StateMachine, "_note_version", forget)
 

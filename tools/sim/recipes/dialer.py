@@ -87,7 +87,7 @@ class DoorStream(trio.abc.Stream):
         uplink.streams.append(self)
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """See `trio.abc.Stream`, also for what follows."""
+        """See `trio.abc.ChangeStream`, also for what follows."""
         await self.wait_send_all_might_not_block()
         self._loses_answer |= self._uplink.tap.sent(bytes(data))
         self._uplink.carry(partial(self._door.send, self._uplink.rewrite(bytes(data))))

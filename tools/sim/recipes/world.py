@@ -27,7 +27,7 @@ from tools.sim.world.node import Node
 from tools.sim.world.with_clients import ServingWorld, first_tree
 from tools.sim.world.world import World
 from zkstore.model import apply
-from zkstore.replica.mirrors import Feed
+from zkstore.replica.mirrors import MirrorStream
 
 CASTS: Final[dict[str, Callable[[ProgramWorld], Cast]]] = {
     "lock": Contest,
@@ -117,7 +117,7 @@ class ProgramWorld(ServingWorld):
         assert isinstance(host, MemberHost), "servers with clients are whole"
         replica, files = host.replica, SimulatedFiles(node.disk, self._recollection)
 
-        def recall(feed: Feed) -> None:
+        def recall(feed: MirrorStream) -> None:
             if feed.is_open and feed.gap is not None:
                 piece = files.next_piece(feed.gap, replica)
                 self.counts["mirrors resumed from the log"] += piece is not None

@@ -6,17 +6,17 @@ import pickle
 from functools import lru_cache
 from typing import Any, Final
 
-from zkstore.takeover.succession import Succession
-from zkstore.takeover.takeover import Takeover
+from zkstore.takeover.succession import ParticipantState
+from zkstore.takeover.takeover import Coordinator
 
 Frozen = bytes
-"""A `Succession` or a `Takeover`."""
+"""A `ParticipantState` or a `Coordinator`."""
 
 GONE: Final = b""
 """In place of one whose process has ended."""
 
 
-def freeze(decider: Succession | Takeover) -> Frozen:
+def freeze(decider: ParticipantState | Coordinator) -> Frozen:
     """Its state; the same bytes for equal ones, so sets are filled in one order."""
     for name, value in vars(decider).items():
         if isinstance(value, set):
@@ -34,23 +34,23 @@ def after(frozen: Frozen, method: str, *arguments: Any) -> tuple[Frozen, Any]:
 
 
 @lru_cache(maxsize=1 << 18)
-def succession(frozen: Frozen) -> Succession:
+def succession(frozen: Frozen) -> ParticipantState:
     """To look at, not to change."""
-    found: Succession = pickle.loads(frozen)
+    found: ParticipantState = pickle.loads(frozen)
     return found
 
 
 @lru_cache(maxsize=1 << 18)
-def takeover(frozen: Frozen) -> Takeover:
+def takeover(frozen: Frozen) -> Coordinator:
     """To look at, not to change."""
-    found: Takeover = pickle.loads(frozen)
+    found: Coordinator = pickle.loads(frozen)
     return found
 
 
 @lru_cache(maxsize=1 << 18)
 def without_action(frozen: Frozen, place: int) -> Frozen:
     """The command has taken one of the actions that it is to do."""
-    command: Takeover = pickle.loads(frozen)
+    command: Coordinator = pickle.loads(frozen)
     del command.actions[place]
     return freeze(command)
 

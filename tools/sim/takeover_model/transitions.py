@@ -22,7 +22,7 @@ from tools.sim.takeover_model.world import (
     looking,
     place_of,
 )
-from zkstore.takeover.succession import SuccessionStage
+from zkstore.takeover.succession import TakeoverStage
 
 _HORIZON: Final = 2 * HOLD + 2
 """When nothing depends on the time any more."""
@@ -84,7 +84,7 @@ class Courses:
         report.successes = sum(successor.has_succeeded for successor in moment.successors)
         return report
 
-    def lead_on(self, moment: Moment, stage: SuccessionStage) -> Moment:
+    def lead_on(self, moment: Moment, stage: TakeoverStage) -> Moment:
         """Without a fault and without a loss of time, until all new servers have come so far."""
         while any(successor.part.stage is not stage for successor in moment.successors):
             moment = self.after(moment, self.work(moment)[0])
@@ -163,7 +163,7 @@ class Courses:
                 yield Happening("doubt", number)
             if successor.has_succeeded:
                 for other, each in enumerate(moment.successors):
-                    if each.part.stage is SuccessionStage.ARMED:
+                    if each.part.stage is TakeoverStage.ARMED:
                         yield Happening("spread", number, other)
 
     @staticmethod

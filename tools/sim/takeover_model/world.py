@@ -11,15 +11,15 @@ from typing import Final, NamedTuple
 from tools.sim.takeover_model import apache_model, frozen_logic
 from tools.sim.takeover_model.apache_model import ANSWER, NOBODY, QUESTION, OldEnsemble, last_zxid
 from tools.sim.takeover_model.frozen_logic import GONE, Frozen
-from zkstore.takeover.succession import Founding, Place, Succession, SuccessionOrder, SuccessionStage
+from zkstore.takeover.succession import Founding, ParticipantState, Place, TakeoverRequest, TakeoverStage
 from zkstore.takeover.takeover import (
+    CallServer,
+    Coordinator,
     KillVoter,
+    ParticipantReport,
     ReleaseVoter,
     StopVoter,
-    SuccessionReport,
-    SuccessionVerb,
-    Takeover,
-    TellServer,
+    TakeoverVerb,
 )
 
 HOLD: Final = 2
@@ -36,7 +36,7 @@ class Successor(NamedTuple):
     note: tuple[Founding, bool] | None = None
 
     @property
-    def part(self) -> Succession:
+    def part(self) -> ParticipantState:
         """To look at."""
         return frozen_logic.succession(self.decider)
 
@@ -100,9 +100,9 @@ def first_moment(voters: int, successors: int) -> Moment:
     """All follow the leader, who is the last of the voters, and the command has just begun."""
     old = apache_model.beginning(voters, successors)
     places = [place_of(voter) for voter in range(voters)]
-    order = SuccessionOrder(NAME, old.voters[-1].epoch, tuple(places[:-1]), HOLD, 0, left=tuple(places[-1:]))
-    command = Takeover(order, range(successors), held(voters), [voters - 1])
-    part = Successor(frozen_logic.freeze(Succession()))
+    order = TakeoverRequest(NAME, old.voters[-1].epoch, tuple(places[:-1]), HOLD, 0, left=tuple(places[-1:]))
+    command = Coordinator(order, range(successors), held(voters), [voters - 1])
+    part = Successor(frozen_logic.freeze(ParticipantState()))
     return Moment(old, (part,) * successors, frozen_logic.freeze(command), (0,) * voters)
 
 
@@ -222,7 +222,9 @@ class Unfolding:
         self._old = apache_model.lose(self._old, self._voters + number)
         successor = self._successors[number]
         part = (
-            Succession() if successor.note is None else Succession(successor.note[0], has_succeeded=successor.note[1])
+            ParticipantState()
+            if successor.note is None
+            else ParticipantState(successor.note[0], has_succeeded=successor.note[1])
         )
         self._successors[number] = successor._replace(decider=frozen_logic.freeze(part))
 
@@ -265,7 +267,7 @@ class Unfolding:
         successor = self._successors[number]
         decider, answer = frozen_logic.after(successor.decider, method, *arguments)
         part = frozen_logic.succession(decider)
-        has_succeeded = part.stage is SuccessionStage.SUCCEEDED
+        has_succeeded = part.stage is TakeoverStage.SUCCEEDED
         note = None if part.founding is None else (part.founding, has_succeeded)
         self._successors[number] = successor._replace(decider=decider, note=note)
         if has_succeeded and self._old.links[self._voters + number] is not None:
@@ -279,7 +281,7 @@ class Unfolding:
         action = frozen_logic.takeover(self._command).actions[place]
         self._command = frozen_logic.without_action(self._command, place)
         match action:
-            case TellServer(number, verb, after_zxid):
+            case CallServer(number, verb, after_zxid):
                 self.report(number, 0, self._tell(number, verb, after_zxid))
             case StopVoter(voter):
                 self._stop(voter)
@@ -288,19 +290,19 @@ class Unfolding:
             case ReleaseVoter(voter):
                 self.thaw(voter, 0)
 
-    def _tell(self, number: int, verb: SuccessionVerb, after_zxid: int) -> str:
+    def _tell(self, number: int, verb: TakeoverVerb, after_zxid: int) -> str:
         match verb:
-            case SuccessionVerb.PREPARE:
+            case TakeoverVerb.PREPARE:
                 link = self._old.links[self._voters + number]
                 order = frozen_logic.takeover(self._command)._order
                 return self._decide(number, "prepare", order, link.epoch if link else 0, self._clock)
-            case SuccessionVerb.ASK:
+            case TakeoverVerb.ASK:
                 return self._decide(number, "ask", NAME, self._clock)
-            case SuccessionVerb.ARM:
+            case TakeoverVerb.ARM:
                 return self._decide(number, "arm", NAME, after_zxid, self._clock)
-            case SuccessionVerb.SUCCEED:
+            case TakeoverVerb.SUCCEED:
                 return self._decide(number, "succeed", NAME)
-            case SuccessionVerb.WITHDRAW:
+            case TakeoverVerb.WITHDRAW:
                 return self._decide(number, "withdraw", NAME)
 
     def _stop(self, voter: int) -> None:
@@ -327,9 +329,9 @@ class Unfolding:
     def report(self, number: int, _: int, wrong: str = "") -> None:
         """The command hears how far a new server is."""
         part = self._successors[number].part
-        name = NAME if part.stage is not SuccessionStage.FOLLOWING else ""
+        name = NAME if part.stage is not TakeoverStage.FOLLOWING else ""
         self._hear_of(
-            "reported", number, SuccessionReport(part.stage, name, 0, part.barrier_zxid, reason=wrong or part.reason)
+            "reported", number, ParticipantReport(part.stage, name, 0, part.barrier_zxid, reason=wrong or part.reason)
         )
 
     def _hear_of(self, method: str, *arguments: object) -> None:

@@ -30,16 +30,16 @@ from zkstore.wire.versions import FIRST
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
-    Cut,
     DiskEffect,
-    GoOver,
     Install,
     InstallBegin,
     InstallRows,
     Promise,
+    SetEnsembleId,
+    SetEnsembleVersion,
+    TruncateLog,
 )
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 
 _JOINED_MAX: Final = 64
 _TOLD_US_MAX: Final = 200
@@ -81,20 +81,20 @@ class SimulatedLog:
     """The durable chain of segments: a `zab.log_reader.SegmentChain`."""
 
     def __init__(self) -> None:
-        self.start: Point = BEGINNING
+        self.start: LogPosition = BEGINNING
         self._segments: list[Segment] = []
         self._ends: list[int] = []
         self.rotten: dict[int, bytes] = {}
 
     @property
-    def end(self) -> Point:
+    def end(self) -> LogPosition:
         """The end of the last segment."""
         return (self._segments[-1].last_zxid, self._segments[-1].crc) if self._segments else self.start
 
     def __len__(self) -> int:
         return len(self._segments)
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """See `History`."""
         index = bisect_right(self._ends, zxid)
         if index:
@@ -155,7 +155,7 @@ class SimulatedLog:
                 self.rotten.pop(segment.last_zxid, None)
             del self._segments[:index], self._ends[:index]
 
-    def restart(self, start: Point) -> None:
+    def restart(self, start: LogPosition) -> None:
         """Drop all; the next segment continues `start`."""
         self.start = start
         self._segments, self._ends, self.rotten = [], [], {}
@@ -215,8 +215,8 @@ class SimulatedDisk:
         self._random = random
         self._images = images
         self._owner = owner
-        self._queue: deque[DiskEffect | GoOver] = deque()
-        self._to_note: GoOver | None = None
+        self._queue: deque[DiskEffect | SetEnsembleVersion] = deque()
+        self._to_note: SetEnsembleVersion | None = None
         self._writing: list[DiskEffect] = []
         self._untold: list[DiskEffect] = []
         self._turn = 0
@@ -231,8 +231,8 @@ class SimulatedDisk:
         """Whether something that was asked for is not done, or was not told."""
         return bool(self._writing or self._untold)
 
-    def ask(self, effect: DiskEffect | GoOver) -> None:
-        """Carry this out after all that was asked for before. Of a `GoOver` nobody is told."""
+    def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
+        """Carry this out after all that was asked for before. Of a `SetEnsembleVersion` nobody is told."""
         self._queue.append(effect)
         if not self._writing:
             self._begin()
@@ -297,13 +297,13 @@ class SimulatedDisk:
 
     def _begin(self) -> None:
         queue, pace = self._queue, self.pace
-        while queue and isinstance(queue[0], GoOver):
+        while queue and isinstance(queue[0], SetEnsembleVersion):
             self._to_note = queue[0]
             queue.popleft()
             if not pace.is_full and not pace.is_failing:
                 self._note_version()
         writing: list[DiskEffect] = []
-        while queue and len(writing) < _JOINED_MAX and not isinstance(effect := queue[0], GoOver):
+        while queue and len(writing) < _JOINED_MAX and not isinstance(effect := queue[0], SetEnsembleVersion):
             if writing and not (isinstance(effect, Append) and isinstance(writing[0], Append)):
                 break
             writing.append(effect)
@@ -375,9 +375,9 @@ class SimulatedDisk:
             self.promised_epoch = max(self.promised_epoch, effect.epoch)
             if effect.enrols:
                 self.enrolment = ENROLLED
-        elif isinstance(effect, Belong):
+        elif isinstance(effect, SetEnsembleId):
             self.ensemble_id = effect.ensemble_id
-        elif isinstance(effect, Cut):
+        elif isinstance(effect, TruncateLog):
             removed = self.log.cut(effect.zxid)
         elif isinstance(effect, InstallBegin):
             self._incoming = effect, []

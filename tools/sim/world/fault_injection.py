@@ -232,7 +232,7 @@ def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
     if not _has_arrived(world):
         return False
     try:
-        lines = reconfiguration.changed(world.observer.config, *change, version=0)
+        lines = reconfiguration.apply_incremental(world.observer.config, *change, version=0)
     except ConfigError:
         return False
 

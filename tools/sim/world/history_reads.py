@@ -19,11 +19,11 @@ from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.past import missed
 from zkstore.past.asker import HistoryAccess
-from zkstore.past.files import Files
+from zkstore.past.files import HistoryFiles
 from zkstore.replica.mirrors import Gap, Piece
 from zkstore.replica.replica import Replica
-from zkstore.replica.waiting import Lookup
-from zkstore.server.history.reader import HistoryReader, Question, question_of
+from zkstore.replica.waiting import HistoryRead
+from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query
 from zkstore.wire import segment as segments
 from zkstore.wire.segment import Segment
 
@@ -76,7 +76,7 @@ class Recollection:
 
 
 class SimulatedFiles:
-    """As much of `Files` and `PastAcls` as a mirror needs to resume: one server's log, and the run's trees."""
+    """As much of `HistoryFiles` and `AclHistory` as a mirror needs to resume: one server's log, and the run's trees."""
 
     def __init__(self, disk: SimulatedDisk, recollection: Recollection) -> None:
         self._disk = disk
@@ -93,11 +93,11 @@ class SimulatedFiles:
             return None
 
     def segments(self, after_zxid: int, end_zxid: int) -> list[Segment]:
-        """See `Files`."""
+        """See `HistoryFiles`."""
         return [segment for segment in self._disk.log.all() if after_zxid < segment.last_zxid <= end_zxid]
 
     def before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
-        """See `PastAcls`."""
+        """See `AclHistory`."""
         record = self._recollection.view(gap.after_zxid).get(path)
         assert record is not None, "only the ACLs of znodes that were there are asked for"
         return acl_of(record)
@@ -108,8 +108,8 @@ class Remembering:
 
     def __init__(self, replica: Replica, recollection: Recollection) -> None:
         self._past = HistoryReader(recollection, lambda: replica.tree)
-        self._waiting: deque[tuple[Lookup, Question]] = deque()
-        replica.read_history = lambda recall: self._waiting.append((recall, question_of(replica, recall)))
+        self._waiting: deque[tuple[HistoryRead, HistoryQuery]] = deque()
+        replica.read_history = lambda recall: self._waiting.append((recall, decode_query(replica, recall)))
 
     def tick(self) -> None:
         """Answer what waits; the clients' conversations have something to say then."""

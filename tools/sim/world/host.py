@@ -7,7 +7,7 @@ from typing import Protocol
 from tools.sim.world.disk import CheckpointImage, Images, Row, Sessions
 from zkstore.wire.messages import LinkMessage, Vote
 from zkstore.zab.effects import DiskEffect, Effect
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.peer import Peer
 
@@ -33,7 +33,7 @@ class SimulatedHost(Protocol):
         """Its part in agreement, to be looked at only."""
 
     @property
-    def applied(self) -> Point:
+    def applied(self) -> LogPosition:
         """Up to where its state machine has come."""
 
     @property

@@ -21,9 +21,9 @@ from zkstore.errors import DamageError, RequestError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import ERROR, ErrorTxn
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.prepare import RequestContext
-from zkstore.replica.learning import Learning
+from zkstore.replica.learning import LearnerRole
 from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
@@ -33,9 +33,9 @@ from zkstore.wire.messages import LEADING, LinkMessage, Vote
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import ReconfigRequest
 from zkstore.wire.segment import Segment
-from zkstore.wire.versions import SPOKEN_BEFORE
+from zkstore.wire.versions import SUPPORTED_BY_0_1
 from zkstore.zab.effects import Confirmed, DiskEffect, Effect, Follow, Install, Lead, Look
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.peer import Peer
 from zkstore.zab.settings import DurableState, PeerSettings
@@ -119,7 +119,7 @@ class WatchedReplica(Replica):
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """See `Replica`."""
         role = self.role
-        if isinstance(role, Leading):
+        if isinstance(role, LeaderRole):
             self.surroundings.observer.proposed(self.settings.server_id, segment, role.new_members)
         super().add_pending(segment, proposals)
 
@@ -151,7 +151,7 @@ class WatchedMember(StateMachine):
 
     def _end_downgrade(self) -> None:
         """The release before knows nothing of such an order."""
-        if self.peer.settings.ability.versions.most > SPOKEN_BEFORE.most:
+        if self.peer.settings.ability.versions.most > SUPPORTED_BY_0_1.most:
             super()._end_downgrade()
 
     def confirm_leadership(self) -> int:
@@ -176,7 +176,7 @@ class WatchedMember(StateMachine):
 
     def _look(self, effect: Look) -> None:
         self.surroundings.observer.forget_asked(self.replica.settings.server_id)
-        had_forwarded = isinstance(self.replica.role, Learning)
+        had_forwarded = isinstance(self.replica.role, LearnerRole)
         super()._look(effect)
         # The server will ask again for clients that still wait, perhaps the same leader. The first session expires.
         for request in self.replica.pending_connections.values():
@@ -242,7 +242,7 @@ class MemberHost:
         return self.member.peer
 
     @property
-    def applied(self) -> Point:
+    def applied(self) -> LogPosition:
         return self.replica.tree.zxid, self.replica.applied_crc
 
     @property
@@ -307,7 +307,7 @@ class MemberHost:
     def write(self, count: int, size: int) -> bool:
         """Txns that change nothing, for the world to see that there is somebody who leads."""
         leading = self.replica.role
-        if not isinstance(leading, Leading) or leading.is_overloaded:
+        if not isinstance(leading, LeaderRole) or leading.is_overloaded:
             return False
         for _ in range(count):
             txn = ErrorTxn(ERROR, 0, 0, self.replica.time_ms, 0)
@@ -321,7 +321,7 @@ class MemberHost:
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
         """As a client would ask for it, but nobody is answered; False also where the leader refuses."""
         leading = self.replica.role
-        if not isinstance(leading, Leading):
+        if not isinstance(leading, LeaderRole):
             return False
         asking = RequestContext(0, 0, self.replica.time_ms, leading.proposed_zxid + 1, ())
         request = ReconfigRequest(joining, leaving, new_members, -1)

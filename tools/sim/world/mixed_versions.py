@@ -18,13 +18,13 @@ from tools.sim.world.member_host import MemberHost, ServingNode
 from tools.sim.world.network import Wire
 from tools.sim.world.node import LIFE, NodeWorld
 from zkstore.net.peers.frames import LINK
-from zkstore.net.peers.greeting import Greeting
+from zkstore.net.peers.greeting import PeerAdmission
 from zkstore.wire.segment import Segment
-from zkstore.wire.versions import ABLE, SPOKEN_BEFORE, Ability
+from zkstore.wire.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
 from zkstore.zab.effects import Append, DiskEffect, Effect, Gossip
 
-BEFORE: Final = Ability(SPOKEN_BEFORE)
-LATER: Final = ABLE
+BEFORE: Final = VersionSupport(SUPPORTED_BY_0_1)
+LATER: Final = DEFAULT_SUPPORT
 
 _STOP_US_MAX: Final = 2_000_000
 _LOOK_US: Final = 1_000
@@ -46,13 +46,13 @@ class MixedNode(ServingNode):
         server_id: int,
         clock: Clock,
         random: Random,
-        ability: Ability,
+        ability: VersionSupport,
         releases: Releases,
         history: RunHistory,
     ) -> None:
         super().__init__(world, server_id, clock, random)
         self.ability = ability
-        self.greeting = Greeting(server_id, _is_member, ability=ability)
+        self.greeting = PeerAdmission(server_id, _is_member, ability=ability)
         self._releases = releases
         self._history = history
         self._ensemble_version = 0
@@ -69,7 +69,7 @@ class MixedNode(ServingNode):
         if disk.ensemble_version > most:
             self._refused(f"its disk may hold version {disk.ensemble_version}, and it speaks {most}")
             return
-        self.greeting = Greeting(self.server_id, _is_member, ability=self.ability)
+        self.greeting = PeerAdmission(self.server_id, _is_member, ability=self.ability)
         self._met.clear()
         self._ensemble_version = 0
         if not disk.log.rotten:
@@ -213,7 +213,7 @@ def _is_member(server_id: int) -> bool:
 
 
 def _to_be_noted(host: MemberHost) -> tuple[int, int]:
-    """What a data directory is to say where nothing is under way, as `server.member.boot.note_version` has it."""
+    """What a data directory is to say where nothing is under way, as `server.member.boot.record_version` has it."""
     member = host.member
     pending = member.peer.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)

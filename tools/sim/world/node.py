@@ -38,18 +38,18 @@ from zkstore.wire.segment import Segment
 from zkstore.zab.effects import (
     Adopt,
     Append,
+    CloseLink,
     Dial,
     DiskEffect,
     Effect,
     Follow,
-    GoOver,
     Gossip,
-    HangUp,
     Lead,
+    LogLine,
     Look,
-    Note,
     Send,
     SendSnapshot,
+    SetEnsembleVersion,
     Stop,
 )
 from zkstore.zab.membership import Membership
@@ -369,7 +369,7 @@ class Node:
         world = self.world
         if isinstance(effect, Send):
             self._send(effect.link, effect.message)
-        elif isinstance(effect, GoOver):
+        elif isinstance(effect, SetEnsembleVersion):
             self.disk.ask(effect)
         elif isinstance(effect, DiskEffect):
             if self._spring(effect, BEFORE):
@@ -390,7 +390,7 @@ class Node:
                 world.agenda.call_in(_NOBODY_US, self.link_broke, self.life, effect.link)
                 return
             world.network.dial(self, effect.link, effect.server_id)
-        elif isinstance(effect, HangUp):
+        elif isinstance(effect, CloseLink):
             self._say(_SAID, f"hangs up ({effect.link}): {effect.reason}")
             world.network.hang_up(self.server_id, self.life, effect.link)
         elif isinstance(effect, SendSnapshot):
@@ -401,7 +401,7 @@ class Node:
         elif isinstance(effect, Lead | Follow | Look):
             self._say(_ROLE, show(effect))
             world.role_changed(self, effect)
-        elif isinstance(effect, Note):
+        elif isinstance(effect, LogLine):
             self._say(_ROLE, f"notes: {effect.text}")
         elif isinstance(effect, Stop):
             self._say(_ROLE, show(effect))

@@ -24,18 +24,18 @@ from zkstore.zab.effects import (
     DiskEffect,
     Dropped,
     Effect,
-    Fill,
     Follow,
     Lead,
     Learned,
     Look,
+    ProposeNoop,
     Relay,
     Replaced,
 )
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.peer import Peer
-from zkstore.zab.reconfiguration import changed, replaced
+from zkstore.zab.reconfiguration import apply_bulk, apply_incremental
 from zkstore.zab.settings import DurableState, PeerSettings
 
 CONFIG_PATH: Final = b"/zookeeper/config"
@@ -139,7 +139,7 @@ class PeerHost:
     def _become(self, image: CheckpointImage) -> None:
         state = image.content
         assert isinstance(state, BareState)
-        self.applied: Point = (image.zxid, image.crc)
+        self.applied: LogPosition = (image.zxid, image.crc)
         self.digest = state.digest
         self._digests = {image.zxid: state.digest}
         self._config_text = state.config
@@ -225,7 +225,7 @@ class PeerHost:
 
     # --- proposing --------------------------------------------------------------------------------
 
-    def _end(self) -> Point:
+    def _end(self) -> LogPosition:
         return (self._learned[-1].last_zxid, self._learned[-1].crc) if self._learned else self.applied
 
     def _next_zxid(self) -> int:
@@ -299,7 +299,7 @@ class PeerHost:
             self._become(image)
             observer.installed(server_id, *self.applied)
             self.peer.config_committed(self._config)
-        elif isinstance(effect, Fill):
+        elif isinstance(effect, ProposeNoop):
             if not self._waiting:
                 self._waiting.append((1, _FILL_BYTES))
         elif isinstance(effect, Confirmed):
@@ -364,7 +364,7 @@ def _changed(
 ) -> Membership | None:
     try:
         if new_members is not None:
-            return replaced(new_members, version=version)
-        return changed(current, joining, leaving, version=version)
+            return apply_bulk(new_members, version=version)
+        return apply_incremental(current, joining, leaving, version=version)
     except ConfigError:
         return None

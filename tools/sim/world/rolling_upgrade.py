@@ -14,11 +14,11 @@ from tools.sim.world.mixed_versions import BEFORE, LATER, MixedNode
 from tools.sim.world.world import World
 from zkstore.model import downgrade_order
 from zkstore.model.acl import OPEN_ACL
-from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeOrder
+from zkstore.model.downgrade_order import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_orders import SUPER_ACL
 from zkstore.model.tree import Tree
 from zkstore.replica import server_writes
-from zkstore.replica.leading.downgrade import ENDING
+from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import CreateRequest, DeleteRequest
@@ -60,12 +60,12 @@ class ManualOperator:
             world.counts["orders done"] += 1
             self._replace_next()
         elif world.agenda.now_us > self._until_us:
-            _write(leader, ENDING)
+            _write(leader, WITHDRAW_DOWNGRADE)
         else:
             if order is None:
                 _write(
                     leader,
-                    _multi(_create(DOWNGRADE, b""), _create(ORDER, downgrade_order.encode(DowngradeOrder("alice")))),
+                    _multi(_create(DOWNGRADE, b""), _create(ORDER, downgrade_order.encode(DowngradeRequest("alice")))),
                 )
             for path in sorted(tree.overflowed) if order is not None and order.hindrances else ():
                 _write(leader, _multi(*_begun_anew(tree, path)))

@@ -124,7 +124,7 @@ class ServingWorld(World):
             container_check_interval_ms=2_000,
             local_sessions=case.local_sessions,
             local_sessions_upgrading=case.upgrades_sessions,
-            go_over_ms=case.go_over_ms or limits.GO_OVER_MS,
+            go_over_ms=case.go_over_ms or limits.VERSION_SWITCH_DELAY_MS,
         )
         host = MemberHost(
             self.settings_of(node),

@@ -11,13 +11,13 @@ from typing import Final
 from zkstore.net import locality
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 
 _CHALLENGE: Final = {"WWW-Authenticate": 'Basic realm="zkstore"'}
 """Sent with a 401, so that a browser prompts its user to log in."""
 
 
-def answer(
+def command_response(
     name: str,
     fields: Mapping[str, object],
     error: str | None = None,
@@ -25,15 +25,15 @@ def answer(
     headers: Mapping[str, str] | None = None,
 ) -> Response:
     """Return a response with the command's fields, its name and its error, if any."""
-    return json_text.long_response(
+    return json_text.streamed_response(
         {**fields, "command": name, "error": fields.get("error", error)}, status, headers or {}
     )
 
 
-def refusal(name: str, request: Request, rights: Rights, advice: str = locality.HOW_TO_PROVE) -> Response:
+def access_denied(name: str, request: Request, rights: HttpRights, advice: str = locality.HOW_TO_PROVE) -> Response:
     """Return the 401 or 403 response for a caller without permission, with ZooKeeper's error text."""
     if not (rights.authenticated or "authorization" in request.headers):
-        return answer(name, {"advice": advice}, "Auth info is missing for the command", 401, _CHALLENGE)
+        return command_response(name, {"advice": advice}, "Auth info is missing for the command", 401, _CHALLENGE)
     if rights.auth_failed or not rights.is_admitted:
-        return answer(name, {"advice": advice}, "Not authenticated", 401, _CHALLENGE)
-    return answer(name, {"advice": advice}, "Not authorized", 403)
+        return command_response(name, {"advice": advice}, "Not authenticated", 401, _CHALLENGE)
+    return command_response(name, {"advice": advice}, "Not authorized", 403)

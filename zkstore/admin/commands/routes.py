@@ -8,12 +8,12 @@ import trio
 
 from zkstore.admin import facts
 from zkstore.admin.commands import transfers
-from zkstore.admin.commands.answering import answer, refusal
+from zkstore.admin.commands.answering import access_denied, command_response
 from zkstore.admin.commands.table import COMMANDS, AdminCommand, CommandCall
-from zkstore.model.escaping import cut
+from zkstore.model.escaping import shorten
 from zkstore.net.http.messages import HTML, Handler, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 
 
@@ -33,7 +33,7 @@ def routes(view: ServerView) -> Iterator[Route]:
         return Response(content=links, content_type=HTML)
 
     async def unknown(request: Request) -> Response:
-        return answer(cut(request.rest), {}, f"Unknown command: {cut(request.rest)}")
+        return command_response(shorten(request.rest), {}, f"Unknown command: {shorten(request.rest)}")
 
     yield Route("GET", url, listing)
     yield Route("GET", f"{url}/", listing)
@@ -45,20 +45,24 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
 
     async def handle(request: Request) -> Response:
         if command.needs_server and not view.is_serving():
-            return answer(name, {}, facts.NOT_SERVING)
+            return command_response(name, {}, facts.NOT_SERVING)
         call = CommandCall(request.query)
         if view.is_recovering:  # The tree is not loaded yet, so there is no ACL to check.
             if not (command.is_public or request.is_local):
-                return answer(name, {}, facts.NOT_SERVING)
+                return command_response(name, {}, facts.NOT_SERVING)
         elif not command.is_public:
-            rights = Rights(view, request)
+            rights = HttpRights(view, request)
             if not rights.may_run_commands:
-                return refusal(name, request, rights) if view.is_serving() else answer(name, {}, facts.NOT_SERVING)
+                return (
+                    access_denied(name, request, rights)
+                    if view.is_serving()
+                    else command_response(name, {}, facts.NOT_SERVING)
+                )
             if command.is_mutating:
                 await rights.check_host_name()
             call = CommandCall(request.query, rights.path_filter())
         if command.is_slow:
-            return answer(name, await trio.to_thread.run_sync(command.run, view, call))
-        return answer(name, command.run(view, call))
+            return command_response(name, await trio.to_thread.run_sync(command.run, view, call))
+        return command_response(name, command.run(view, call))
 
     return handle

@@ -22,12 +22,12 @@ from typing import Final
 import trio
 
 from zkstore.admin import facts
-from zkstore.admin.commands.answering import answer, refusal
+from zkstore.admin.commands.answering import access_denied, command_response
 from zkstore.apache import conversion
 from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
-from zkstore.client.session.connection import dial_within
+from zkstore.client.session.connection import dial_in_process
 from zkstore.errors import (
     BadArgumentsError,
     DamageError,
@@ -40,17 +40,17 @@ from zkstore.errors import (
 from zkstore.exchange.apache import snapshot_reader
 from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.model.acl import SUPER, Acl, Identity, digest_id
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut, quoted
-from zkstore.model.paths import ROOT, flaw, is_zookeepers, parent_of, text_of
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, quoted, shorten
+from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of, text_of
 from zkstore.model.record import acl_of
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.server import memory, transfer_drafts
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
-from zkstore.storage.durable_files import private
+from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ _CHUNK_BYTES: Final = 1 << 18
 _METRIC_BY_STATUS: Final = {400: "error", 413: "error", 429: "rate_limited", 500: "error"}
 _SHED_BYTES_MAX: Final = 4096
 _RESTORE_BYTES_MAX: Final = 1 << 50  # Effectively unlimited: free disk space is the real limit.
-TOO_SOON: Final = "not done: this command is running, or ran too recently (admin.rateLimiterIntervalInMS)"
+RATE_LIMITED: Final = "not done: this command is running, or ran too recently (admin.rateLimiterIntervalInMS)"
 """The error for a request that the rate limit refuses."""
 _NO_ACCESS_ADVICE: Final = (
     f"some znodes are closed to you; log in as super or as a user that the ACL of / names, or, {HOW_TO_PROVE}"
@@ -72,7 +72,7 @@ _SERVER: Final = "admin:1"  # A placeholder address: the socket is already conne
 def routes(view: ServerView, url: str) -> Iterator[Route]:
     """Yield the routes of these commands, including their aliases."""
     snapshot = _guarded("snapshot", view, _Snapshots(view).handle)
-    restore = _guarded("restore", view, Restoring(view).handle)
+    restore = _guarded("restore", view, RestoreCommand(view).handle)
     shed = _guarded("shed_connections", view, _shed_handler(view))
     for name in ("snapshot", "snap"):
         yield Route("GET", f"{url}/{name}", snapshot, changes=True)
@@ -82,24 +82,26 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
         yield Route("POST", f"{url}/{name}", shed, body_bytes_max=_SHED_BYTES_MAX)
 
 
-Transfer = Callable[[Request, Rights], Awaitable[Response]]
+Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
 """Runs a command. Raises NoAuthError if it finds a znode that the caller may not access."""
 
 
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     async def handle(request: Request) -> Response:
         if not view.is_serving():
-            return answer(name, {}, facts.NOT_SERVING)
-        rights = Rights(view, request)
+            return command_response(name, {}, facts.NOT_SERVING)
+        rights = HttpRights(view, request)
         has_credentials = not rights.auth_failed and (rights.authenticated or "authorization" in request.headers)
         if not (has_credentials and rights.is_admitted and rights.has_all_rights_on_root):
-            return refusal(name, request, rights)
+            return access_denied(name, request, rights)
         await rights.check_host_name()
         begin_s = trio.current_time()
         try:
             response = await transfer(request, rights)
         except NoAuthError as error:
-            return refusal(name, request, rights, "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())]))
+            return access_denied(
+                name, request, rights, "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())])
+            )
         if response.status in _METRIC_BY_STATUS:
             view.transfers[f"{name}_{_METRIC_BY_STATUS[response.status]}_count"] += 1
         elif name == "restore":
@@ -109,13 +111,13 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     return handle
 
 
-async def _require_readable(rights: Rights, acls: Iterable[tuple[Acl, ...]]) -> None:
+async def _require_readable(rights: HttpRights, acls: Iterable[tuple[Acl, ...]]) -> None:
     """Raise NoAuthError unless the caller may take a snapshot of znodes with these ACLs."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, map(rights.may_copy, acls)):
         raise NoAuthError
 
 
-async def _require_replaceable(rights: Rights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
+async def _require_replaceable(rights: HttpRights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
     """Raise NoAuthError unless the caller has all permissions on these znodes."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, starmap(rights.may_replace, znodes)):
         raise NoAuthError
@@ -129,14 +131,16 @@ class _Snapshots:
         self._limit = RateLimit(view.config().admin_command_interval_ms)
         self._export_lock = trio.Lock()
 
-    async def handle(self, request: Request, rights: Rights) -> Response:
+    async def handle(self, request: Request, rights: HttpRights) -> Response:
         """Export and send a snapshot. With `streaming=false`, only report its zxid and size."""
         config = self._view.config()
         if not config.admin_snapshot_enabled:
-            return answer("snapshot", {}, "snapshots are switched off by admin.snapshot.enabled=false", status=503)
+            return command_response(
+                "snapshot", {}, "snapshots are switched off by admin.snapshot.enabled=false", status=503
+            )
         await _require_readable(rights, (acl for _, acl in self._view.acls()))
         if self._export_lock.locked() or not self._limit.allows():
-            return answer("snapshot", {}, TOO_SOON, status=429)
+            return command_response("snapshot", {}, RATE_LIMITED, status=429)
         async with self._export_lock:
             temp_path = config.data_dir / transfer_drafts.SNAPSHOT
             await self._view.checkpoint_for_readers()
@@ -151,13 +155,13 @@ class _Snapshots:
                 file = await trio.open_file(path, "rb")
             except (OSError, StorageError, subprocess.CalledProcessError) as error:
                 logger.error("a snapshot requested over HTTP failed: %s", _reason(error))
-                return answer("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
+                return command_response("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
             finally:
                 await trio.to_thread.run_sync(_remove, temp_path)
         headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
         if request.query.get("streaming", "true").lower() != "true":
             await file.aclose()
-            return answer("snapshot", {}, headers=headers)
+            return command_response("snapshot", {}, headers=headers)
 
         async def produce(send: Send) -> None:
             async with file:
@@ -190,20 +194,22 @@ def _reason(error: Exception) -> str:
 
 
 def _shed_handler(view: ServerView) -> Transfer:
-    async def handle(request: Request, rights: Rights) -> Response:
+    async def handle(request: Request, rights: HttpRights) -> Response:
         await _require_replaceable(rights, view.acls())
         try:
             body = json_text.parsed(await request.read())
             percentage = body["percentage"]
         except ValueError as error:
-            return answer("shed_connections", {}, f"Invalid JSON or failed to read request body: {error}", 400)
+            return command_response(
+                "shed_connections", {}, f"Invalid JSON or failed to read request body: {error}", 400
+            )
         except (KeyError, TypeError):
-            return answer("shed_connections", {}, "Missing required field: percentage", 400)
+            return command_response("shed_connections", {}, "Missing required field: percentage", 400)
         if type(percentage) is not int or not 0 <= percentage <= 100:
-            return answer("shed_connections", {}, "Percentage must be between 0 and 100", 400)
+            return command_response("shed_connections", {}, "Percentage must be between 0 and 100", 400)
         shed = view.shed_connections(percentage)
         logger.warning("closed %d connections at the HTTP request of %s", shed, request.address)
-        return answer("shed_connections", {"connections_shed": shed, "percentage_requested": percentage})
+        return command_response("shed_connections", {"connections_shed": shed, "percentage_requested": percentage})
 
     return handle
 
@@ -234,7 +240,7 @@ _CLIENT_ERROR_STATUSES: Final = (
 )
 
 
-class Restoring:
+class RestoreCommand:
     """The `restore` command: writes to the tree until it equals an Apache ZooKeeper snapshot.
 
     In ZooKeeper, each server replaces its own tree with the snapshot. Here the writes are replicated, so restoring on
@@ -248,14 +254,14 @@ class Restoring:
         self._limit = RateLimit(view.config().admin_command_interval_ms)
         self._restoring = trio.Lock()
 
-    async def handle(self, request: Request, rights: Rights) -> Response:
+    async def handle(self, request: Request, rights: HttpRights) -> Response:
         """Restore the uploaded snapshot, and respond with the zxid at which the tree matches it."""
         config = self._view.config()
         if not config.admin_restore_enabled:
-            return answer("restore", {}, "restore is switched off by admin.restore.enabled=false", status=503)
+            return command_response("restore", {}, "restore is switched off by admin.restore.enabled=false", status=503)
         await _require_replaceable(rights, self._view.acls())
         if self._restoring.locked() or not self._limit.allows():
-            return answer("restore", {}, TOO_SOON, status=429)
+            return command_response("restore", {}, RATE_LIMITED, status=429)
         async with self._restoring:
             temp_path = config.data_dir / transfer_drafts.RESTORE
             try:
@@ -264,29 +270,29 @@ class Restoring:
                 now = dict(self._view.records())
                 await _require_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
                 plan = await trio.to_thread.run_sync(_plan, now, wanted)
-                executor.demand_room(plan, config.frame_bytes_max)
+                executor.check_request_sizes(plan, config.frame_bytes_max)
                 logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
                 peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
-                dial = dial_within(lambda theirs: self._view.adopt(theirs, peer, identities))
+                dial = dial_in_process(lambda theirs: self._view.adopt(theirs, peer, identities))
                 async with connect(_SERVER, dial=dial) as client:
-                    warnings = await executor.carry_out(client, plan, bytes_max=config.frame_bytes_max)
+                    warnings = await executor.execute(client, plan, bytes_max=config.frame_bytes_max)
                     zxid = self._view.overview().zxid
             except (OSError, ZkStoreError) as error:
                 if isinstance(error, NoAuthError) and not rights.is_admin:
                     raise
                 text = "; ".join([str(error), *getattr(error, "__notes__", ())])
-                text = cut(text.replace(str(temp_path), "the snapshot"), MESSAGE_CHARACTERS_MAX)
+                text = shorten(text.replace(str(temp_path), "the snapshot"), MESSAGE_CHARACTERS_MAX)
                 status = next((status for kinds, status in _CLIENT_ERROR_STATUSES if isinstance(error, kinds)), 500)
                 logger.error("restoring a snapshot over HTTP failed: %s", text)
-                return answer("restore", {}, text, status=status)
+                return command_response("restore", {}, text, status=status)
             finally:
                 temp_path.unlink(missing_ok=True)
             for warning in warnings:
                 logger.warning("%s", warning)
-            return answer("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
+            return command_response("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
 
 
-def _restore_identities(rights: Rights) -> tuple[Identity, ...]:
+def _restore_identities(rights: HttpRights) -> tuple[Identity, ...]:
     """Return the identities that a restore writes as.
 
     Unless the caller is an admin, the leader still checks ACLs, so it rejects writes to znodes that were locked down in
@@ -301,7 +307,7 @@ def _restore_identities(rights: Rights) -> tuple[Identity, ...]:
 async def _receive(request: Request, temp_path: Path) -> None:
     """Save the request body. Raises OSError, and _NoSpaceError if it exceeds half of the free disk space."""
     left = shutil.disk_usage(temp_path.parent).free // 2
-    async with await trio.open_file(temp_path, "wb", opener=private) as file:
+    async with await trio.open_file(temp_path, "wb", opener=owner_only_opener) as file:
         async for chunk in request.body:
             left -= len(chunk)
             if left < 0:
@@ -321,11 +327,11 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
 
     demand_room(2 * temp_path.stat().st_size)
     tree = snapshot_reader.read(ApacheFile(0, temp_path), lambda _: demand_room()).tree
-    demand_room(2 * memory.weight_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
-    conversion.settle(tree, 0)
-    wanted = subtrees.placed(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
+    demand_room(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
+    conversion.clean_up(tree, 0)
+    wanted = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
     for path in wanted:
-        if fault := flaw(path):
+        if fault := invalid_reason(path):
             raise DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=temp_path)
     return wanted
 
@@ -339,6 +345,6 @@ def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
     for path in sorted(now.keys() | wanted.keys()):
         record, then = now.get(path), wanted.get(path)
         stays = record == then or (then is None and planner.is_ephemeral(record) and parent_of(path) in wanted)
-        if not stays and not is_zookeepers(path):
+        if not stays and not is_reserved(path):
             changes.append(RecordChange(path, record, then))
     return planner.plan(changes, checks_versions=False, spares_ephemerals=False)

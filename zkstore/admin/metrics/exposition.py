@@ -17,7 +17,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 from prometheus_client.samples import Sample
 
-from zkstore.admin.metrics.process import Process
+from zkstore.admin.metrics.process import ProcessMetrics
 from zkstore.server.metrics.metric import COUNTER, SUMMARY
 from zkstore.server.metrics.reading import ALWAYS_ZERO, Distribution, Reading
 from zkstore.summary import QUANTILES
@@ -39,7 +39,7 @@ class _Collected(Collector):
         return self._families
 
 
-def text(readings: Sequence[Reading], process: Process) -> bytes:
+def text(readings: Sequence[Reading], process: ProcessMetrics) -> bytes:
     """Return the body of a `/metrics` response."""
     aliases = [
         Reading(metric._replace(name=alias, meaning=f"same as {metric.name}"), values)

@@ -13,7 +13,7 @@ from zkstore.admin.metrics import scraping
 from zkstore.configuration.config import Config
 from zkstore.configuration.settings import DEFAULT_METRICS_PORT
 from zkstore.errors import ConfigError
-from zkstore.net.certificates import METRICS_NAMES, Certificates, TlsSettings
+from zkstore.net.certificates import METRICS_SETTING_NAMES, Certificates, TlsSettings
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Encryption, Listener, listen
@@ -33,7 +33,7 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
     certificates = _certificates(config)
     listeners = _listen(config)
     server = HttpServer(
-        Routes([Route("GET", "/metrics", scraping.recovers)]),
+        Routes([Route("GET", "/metrics", scraping.still_recovering)]),
         names=names,
         certificates=certificates,
         connections_max=descriptors.http_bounds().metrics_connections,
@@ -104,7 +104,7 @@ def _certificates(config: Config) -> Certificates | None:
             client_auth=_client_auth(config),
             versions=config.metrics_protocols,
             ciphers=config.metrics_ciphers,
-            names=METRICS_NAMES,
+            names=METRICS_SETTING_NAMES,
         )
     )
 
@@ -117,7 +117,7 @@ def _client_auth(config: Config) -> ClientAuth:
     if config.metrics_ca_file is None:
         if config.metrics_needs_client_auth:
             raise ConfigError(
-                f"{METRICS_NAMES.client_auth}=true needs {METRICS_NAMES.trust_store}: name a file with the certificates"
+                f"{METRICS_SETTING_NAMES.client_auth}=true needs {METRICS_SETTING_NAMES.trust_store}: name a file with the certificates"
                 " of the authorities that you trust, or set it to false to admit scrapers without a certificate"
             )
         return ClientAuth.NONE

@@ -26,7 +26,7 @@ from zkstore import system
 from zkstore.server import descriptors, memory
 
 
-class Collections:
+class GcStats:
     """Counts Python's garbage collections and their total duration."""
 
     def __init__(self) -> None:
@@ -42,11 +42,11 @@ class Collections:
             self.seconds += time.perf_counter() - self._began_s
 
 
-COLLECTIONS: Final = Collections()
+GC_STATS: Final = GcStats()
 """A global, because a process has one garbage collector even if a test runs several servers in it."""
 
 
-class Process:
+class ProcessMetrics:
     """Collects the metrics of the process. `with_java_names` is the setting `metricsProvider.exportJvmInfo`."""
 
     def __init__(self, memory_bytes_max: int | None, *, with_java_names: bool = True) -> None:
@@ -54,8 +54,8 @@ class Process:
         self._with_java_names = with_java_names
         self._threads_peak = 0
         self._collector = GCCollector(registry=CollectorRegistry())
-        if COLLECTIONS not in gc.callbacks:
-            gc.callbacks.append(COLLECTIONS)
+        if GC_STATS not in gc.callbacks:
+            gc.callbacks.append(GC_STATS)
 
     def families(self) -> Iterator[Metric]:
         """Yield the current values as metric families of the Prometheus library."""
@@ -106,5 +106,5 @@ class Process:
         for name in ("jvm_classes_loaded", "jvm_classes_currently_loaded"):
             yield GaugeMetricFamily(name, "loaded Python modules", len(sys.modules))
         collections = SummaryMetricFamily("jvm_gc_collection_seconds", "collections of cyclic garbage", labels=["gc"])
-        collections.add_metric(["python"], COLLECTIONS.count, COLLECTIONS.seconds)
+        collections.add_metric(["python"], GC_STATS.count, GC_STATS.seconds)
         yield collections

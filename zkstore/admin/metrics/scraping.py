@@ -9,12 +9,12 @@ import trio
 
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server.http_rights import Rights
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.metrics.reading import Reading, for_prometheus
 from zkstore.server.view import ServerView
 
 if TYPE_CHECKING:
-    from zkstore.admin.metrics.process import Process
+    from zkstore.admin.metrics.process import ProcessMetrics
 
 
 def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route]:
@@ -26,7 +26,7 @@ def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route
     yield Route("GET", "/metrics", scraping.answer, takes_any_host=True, is_same_for_all=is_for_scraping)
 
 
-async def recovers(_: Request) -> Response:
+async def still_recovering(_: Request) -> Response:
     """Respond to `/metrics` with a 503 while the server is recovering."""
     raise HttpError(503, "the server is still recovering its data; try again when that is done")
 
@@ -35,15 +35,15 @@ class _ScrapeHandler:
     def __init__(self, view: ServerView, *, is_for_scraping: bool) -> None:
         self._view = view
         self._is_for_scraping = is_for_scraping
-        self._process: Process | None = None
+        self._process: ProcessMetrics | None = None
         self._render_lock = trio.Lock()
         self._count = 0
         self._newest: dict[bool, tuple[int, Response]] = {}
 
     async def answer(self, request: Request) -> Response:
         if self._view.is_recovering:
-            return await recovers(request)
-        has_names = self._is_for_scraping or Rights(self._view, request).is_local
+            return await still_recovering(request)
+        has_names = self._is_for_scraping or HttpRights(self._view, request).is_local
         count_at_arrival = self._count
         async with (
             self._render_lock
@@ -61,5 +61,5 @@ class _ScrapeHandler:
 
         if self._process is None:
             config = self._view.config()
-            self._process = process.Process(config.memory_bytes_max, with_java_names=config.metrics_java_names)
+            self._process = process.ProcessMetrics(config.memory_bytes_max, with_java_names=config.metrics_java_names)
         return exposition.text(readings, self._process), exposition.CONTENT_TYPE

@@ -7,7 +7,7 @@ from typing import Final
 
 from zkstore.cli.inspect.screen import Screen
 from zkstore.errors import StorageError
-from zkstore.inspection.measuring import Counting
+from zkstore.inspection.measuring import ProgressCounter
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
 from zkstore.model.paths import ROOT, text_of
@@ -41,6 +41,6 @@ def record_of(view: View, path: bytes) -> bytes:
     return record
 
 
-def reading(view: View, screen: Screen, path: bytes = ROOT) -> Counting:
+def read_progress(view: View, screen: Screen, path: bytes = ROOT) -> ProgressCounter:
     """Return a progress callback that counts the znodes read."""
     return screen.progress("znodes", view.znodes_expected if path == ROOT else None)

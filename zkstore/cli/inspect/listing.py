@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from zkstore.cli import parsing
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
-from zkstore.cli.inspect.program import more
+from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
@@ -44,7 +44,7 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     for child, record in view.children(path, cursor_of(options)):
         if count == limit:
             _print(rows, screen, is_long=options.long)
-            more(options, last.decode("utf-8", "surrogateescape"), screen)
+            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
         count, last = count + 1, child
         stat = records_.stat_of(record)
@@ -88,7 +88,7 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     branches = _branches(view, path, record_of(view, path), options.depth, after)
     for each_path, record, lines in branches:
         if count == limit:
-            more(options, last.decode("utf-8", "surrogateescape"), screen)
+            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
         count, last = count + 1, each_path
         stat = records_.stat_of(record)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.inspect.program import more
+from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.screen import (
     Screen,
     data_value,
@@ -25,12 +25,12 @@ from zkstore.errors import ConfigError, StorageError
 from zkstore.inspection import znode_versions
 from zkstore.inspection.origins import OriginNotes
 from zkstore.inspection.source import Source
-from zkstore.inspection.znode_versions import SessionLife, Version, What, blame
+from zkstore.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl
-from zkstore.model.escaping import is_text, on_a_line
-from zkstore.model.forgetting import Wanted
-from zkstore.model.integers import hex_text, long_of
+from zkstore.model.escaping import escape_line, is_text
+from zkstore.model.forgetting import ForgetTarget
+from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
@@ -59,14 +59,14 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
     after = _cursor(options.after)
     limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
     is_any = False
-    origins = source.origins(up_to_zxid=znode_versions.begin_of(source))
+    origins = source.origins(up_to_zxid=znode_versions.history_start(source))
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
         is_any = True
         position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
         if after is not None and position <= after:
             continue
         if count == limit:
-            more(options, f"{zxids.text(last[0])}.{last[1]}", screen)
+            print_next_page_hint(options, f"{zxids.text(last[0])}.{last[1]}", screen)
             return 0
         count, last = count + 1, position
         origin = origins.at(version.session_id, version.zxid)
@@ -77,7 +77,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
     if not is_any:
         raise _never_existed_error(source, path, up_to_zxid)
     for note in source.info.forgotten if not screen.is_json else ():
-        if Wanted(note.path.encode(), note.with_subtree).covers(path):
+        if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
             screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
     return 0
 
@@ -88,7 +88,7 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
         raise _never_existed_error(source, path, up_to_zxid)
     session_ids = {version.session_id for version in by_aspect.values()}
     origins = OriginNotes(session_ids)
-    lives = znode_versions.lives(source, session_ids, origins)
+    lives = znode_versions.session_lifetimes(source, session_ids, origins)
     if screen.is_json:
         for aspect, version in by_aspect.items():
             life = lives.get(version.session_id)
@@ -113,7 +113,7 @@ def _cursor(text: str | None) -> tuple[int, int] | None:
         return None
     zxid, _, number = text.partition(".")
     try:
-        return long_of(zxid), int(number or "0")
+        return parse_long(zxid), int(number or "0")
     except ValueError as error:
         raise StorageError(
             f"{text!r} is not a cursor; use the one from the last line of the previous output"
@@ -126,7 +126,7 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
     parent = path
     while parent != b"/" and view.get(parent) is None:
         parent = parent.rsplit(b"/", 1)[0] or b"/"
-    begin = zxids.text(znode_versions.begin_of(source))
+    begin = zxids.text(znode_versions.history_start(source))
     names = [path_text(name) for name, _ in zip((name for name, _ in view.children(parent)), range(5), strict=False)]
     below = f", which has {', '.join(names)}{', ...' if len(names) == 5 else ''}" if names else ""
     return StorageError(
@@ -135,17 +135,17 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
     )
 
 
-def _print(version: Version, origin: Origin | None, screen: Screen) -> None:
-    style = {What.CREATED: "green", What.DELETED: "red"}.get(version.what, "cyan")
+def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None:
+    style = {ChangeKind.CREATED: "green", ChangeKind.DELETED: "red"}.get(version.what, "cyan")
     what = screen.colour(f"{version.what.value:<13}", style)
     words = [zxids.text(version.zxid), _time(version.time_ms), what, _who(version, origin)]
     if version.child:
         words.append(path_text(version.child))
-    elif version.what not in (What.DELETED, What.ACL):
+    elif version.what not in (ChangeKind.DELETED, ChangeKind.ACL):
         words.append(f"version {version.version}")
-    if version.owner and version.what in (What.CREATED, What.FOUND):
+    if version.owner and version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
         words.append(f"ephemeral of {hex_text(version.owner)}")
-    if version.what in (What.FOUND, What.DELETED):
+    if version.what in (ChangeKind.FOUND, ChangeKind.DELETED):
         words.append(f"czxid {zxids.text(version.czxid)}")
     if version.ends_session:
         words.append("because its session ended")
@@ -157,17 +157,17 @@ def _print(version: Version, origin: Origin | None, screen: Screen) -> None:
         screen.line("    " + screen.colour(line, *colour))
 
 
-def _detail(version: Version) -> Iterator[str]:
+def _detail(version: ZnodeVersion) -> Iterator[str]:
     """Yield lines that show a version's data or ACL, or its difference from the previous version."""
-    if version.what in (What.CREATED, What.FOUND):
+    if version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
         if version.data:
             yield f"+ {preview(version.data)}"
-    elif version.what is What.DATA:
+    elif version.what is ChangeKind.DATA:
         yield from data_difference(version.was, version.data)
-    elif version.what is What.ACL:
+    elif version.what is ChangeKind.ACL:
         yield f"- {acl_text(version.acl_was)}"
         yield f"+ {acl_text(version.acl)}"
-    elif version.what is What.DELETED and version.was:
+    elif version.what is ChangeKind.DELETED and version.was:
         yield f"- {preview(version.was)}"
 
 
@@ -192,7 +192,7 @@ def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
 
 def acl_text(acl: tuple[Acl, ...]) -> str:
     """Format an ACL on one line."""
-    return on_a_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
+    return escape_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
@@ -208,8 +208,8 @@ def _time(time_ms: int | None) -> str:
     return "-" if time_ms is None else time_text(time_ms)
 
 
-def _who(version: Version, origin: Origin | None) -> str:
-    if version.what is What.FOUND:
+def _who(version: ZnodeVersion, origin: Origin | None) -> str:
+    if version.what is ChangeKind.FOUND:
         return "before history begins"
     if not version.session_id:
         return "the server itself"
@@ -226,7 +226,7 @@ def _servers(source: Source, zxid: int) -> dict[int, int]:
     return {member.server_id & 0xFF: member.server_id for member in members}
 
 
-def _life_text(life: SessionLife, servers: Mapping[int, int]) -> str:
+def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
     last_byte = life.session_id >> 56 & 0xFF
     server = servers.get(last_byte, last_byte)  # 0 for a standalone server
     words = [f"session {hex_text(life.session_id)}{f' of server {server}' if server else ''}:"]
@@ -245,7 +245,7 @@ def _life_text(life: SessionLife, servers: Mapping[int, int]) -> str:
     return " ".join(words)
 
 
-def _life_value(life: SessionLife) -> dict[str, Any]:
+def _life_value(life: SessionLifetime) -> dict[str, Any]:
     return {
         **life._asdict(),
         "session_id": hex_text(life.session_id),
@@ -254,7 +254,7 @@ def _life_value(life: SessionLife) -> dict[str, Any]:
     }
 
 
-def _value(version: Version) -> dict[str, Any]:
+def _value(version: ZnodeVersion) -> dict[str, Any]:
     value: dict[str, Any] = {
         "zxid": zxids.text(version.zxid),
         "time_ms": version.time_ms,

@@ -84,7 +84,7 @@ def main(arguments: Sequence[str]) -> int:
         return 0 if _wants_help(arguments) else 2
     command = "summary" if name is None else arguments[name]
     if command not in COMMANDS:
-        terminal.complain(f"zkstore inspect: unknown command {command!r}; choose from {', '.join(COMMANDS)}")
+        terminal.print_error(f"zkstore inspect: unknown command {command!r}; choose from {', '.join(COMMANDS)}")
         return 2
     module = import_module(COMMANDS[command][0])
     parser = _parser(command)
@@ -103,7 +103,7 @@ def main(arguments: Sequence[str]) -> int:
             return _report_damage(command, source, screen) or code
     except StorageError as error:
         screen.finish()
-        terminal.complain(f"zkstore inspect: {error}")
+        terminal.print_error(f"zkstore inspect: {error}")
         return 1
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Otherwise the flush at exit fails again.
@@ -112,7 +112,7 @@ def main(arguments: Sequence[str]) -> int:
         return 130
 
 
-def more(options: argparse.Namespace, cursor: str, screen: Screen) -> None:
+def print_next_page_hint(options: argparse.Namespace, cursor: str, screen: Screen) -> None:
     """Print the last line of a page of output, which says how to continue after `cursor`."""
     if screen.is_json:
         screen.value({"after": cursor})
@@ -154,9 +154,9 @@ def _with_absolute_times(words: Sequence[str], asked_ms: int) -> list[str]:
     for word in words:
         name, equals, value = word.partition("=")
         if kept and kept[-1] in _TIME_OPTIONS:
-            kept.append(moments.lasting(word, asked_ms))
+            kept.append(moments.to_absolute(word, asked_ms))
         elif equals and name in _TIME_OPTIONS:
-            kept.append(f"{name}={moments.lasting(value, asked_ms)}")
+            kept.append(f"{name}={moments.to_absolute(value, asked_ms)}")
         else:
             kept.append(word)
     return kept

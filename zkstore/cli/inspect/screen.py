@@ -13,9 +13,9 @@ from typing import IO, Any, Final
 
 from zkstore.cli import terminal
 from zkstore.cli.progress import ProgressMeter
-from zkstore.inspection.measuring import so_far
+from zkstore.inspection.measuring import progress_text
 from zkstore.model import escaping
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
 
@@ -49,7 +49,7 @@ class Screen:
     def line(self, text: str = "") -> None:
         """Print one or more lines. On a terminal, control sequences other than colours are escaped."""
         terminal.clear_status()
-        self._out.write((escaping.in_lines(text, has_colours=True) if self.is_terminal else text) + "\n")
+        self._out.write((escaping.escape_lines(text, has_colours=True) if self.is_terminal else text) + "\n")
 
     def raw(self, data: bytes) -> None:
         """Write bytes to the output unchanged."""
@@ -60,13 +60,13 @@ class Screen:
     def value(self, value: Any) -> None:
         """Print a value as one line of JSON."""
         text = terminal.json_text(value, self._out)
-        self.line(escaping.in_json(text) if self.is_terminal else text)
+        self.line(escaping.escape_json(text) if self.is_terminal else text)
 
     def note(self, text: str) -> None:
         """Print a remark on stderr."""
         terminal.clear_status()
         self._out.flush()
-        print(escaping.in_lines(text) if self._errors.isatty() else text, file=self._errors, flush=True)
+        print(escaping.escape_lines(text) if self._errors.isatty() else text, file=self._errors, flush=True)
 
     def colour(self, text: str, *names: str) -> str:
         """Return the text in the named colours, or unchanged if colours are off."""
@@ -86,7 +86,7 @@ class Screen:
         def count(more: int) -> None:
             nonlocal done
             done += more
-            meter(f"{so_far(done, total)} {what} read")
+            meter(f"{progress_text(done, total)} {what} read")
 
         return count
 
@@ -129,7 +129,7 @@ def duration_text(duration_ms: float) -> str:
 def path_text(path: bytes) -> str:
     """Return a path as printable text. A corrupt path may contain any bytes."""
     text = text_of(path)
-    return text if text.isprintable() else escaping.without_controls(text)
+    return text if text.isprintable() else escaping.escape_controls(text)
 
 
 def preview(data: bytes | None, width: int = 60) -> str:
@@ -140,7 +140,7 @@ def preview(data: bytes | None, width: int = 60) -> str:
         return "empty"
     head = data if len(data) <= width * 4 else _whole_characters(data[: width * 4])
     if escaping.is_text(head):
-        text = escaping.on_a_line(head.decode())
+        text = escaping.escape_line(head.decode())
         return text if len(text) <= width and head is data else f"{text[: width - 1]}… ({len(data)} bytes)"
     digits = data[: width // 2].hex()
     return f"0x{digits}" if len(data) <= width // 2 else f"0x{digits}… ({len(data)} bytes)"
@@ -206,7 +206,7 @@ def origin_text(origin: Origin | None) -> str:
         return "from an unknown address"
     where = f"from {origin.address or 'an unknown address'}"
     who = ", ".join(f"{scheme}:{name}".rstrip(":") for scheme, name in origin.identities)
-    return f"{where} as {on_a_line(who)}" if who else where
+    return f"{where} as {escape_line(who)}" if who else where
 
 
 def origin_value(origin: Origin | None) -> dict[str, Any] | None:

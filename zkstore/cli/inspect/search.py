@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import argparse
 
-from zkstore.cli.inspect.arguments import cursor_of, path_of, reading, record_of, view_of
-from zkstore.cli.inspect.program import more
+from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of
+from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.screen import Screen, data_value, path_text, preview
 from zkstore.inspection import searching
 from zkstore.inspection.source import Source
@@ -34,7 +34,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     below = path_of(options.znode)
     view = view_of(source, options)
     record_of(view, below)
-    progress = reading(view, screen, below)
+    progress = read_progress(view, screen, below)
     if name == "find":
         matches = searching.path_matcher(options.pattern, is_regex=options.regex, ignores_case=options.ignore_case)
         znodes = searching.find(view, below, cursor_of(options), matches, progress)
@@ -48,7 +48,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     limit, count, last = screen.limit(options.limit), 0, b""
     for path, record in znodes:
         if count == limit:
-            more(options, last.decode("utf-8", "surrogateescape"), screen)
+            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
         count, last = count + 1, path
         data = records_.data_of(record)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 from struct import Struct
 
-from zkstore.cli.inspect.arguments import reading, view_of
-from zkstore.cli.inspect.program import more
+from zkstore.cli.inspect.arguments import read_progress, view_of
+from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.screen import Screen, origin_text, origin_value, path_text, table
 from zkstore.errors import StorageError
 from zkstore.inspection.source import Source
 from zkstore.model import record as records_
-from zkstore.model.integers import hex_text, long_of
+from zkstore.model.integers import hex_text, parse_long
 
 _OWNER = Struct(">44xq")
 _SHOWN = 3
@@ -27,7 +27,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print one line per session."""
     view = view_of(source, options)
     owned: dict[int, list[bytes]] = {}
-    progress = reading(view, screen)
+    progress = read_progress(view, screen)
     for rows in view.slices():
         for path, record in rows:
             (owner,) = _OWNER.unpack_from(record, records_.image_end(record) - 68)
@@ -57,12 +57,12 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         for line in table(lines, (1, 2)) if len(lines) > 1 else ["there are no sessions"]:
             screen.line(line)
     if limit is not None and len(wanted) > limit:
-        more(options, hex_text(wanted[limit - 1]), screen)
+        print_next_page_hint(options, hex_text(wanted[limit - 1]), screen)
     return 0
 
 
 def _signed(text: str) -> int:
     try:
-        return long_of(text)
+        return parse_long(text)
     except ValueError as error:
         raise StorageError(f"{text!r} is not a session id; write it as 0x100000000000001") from error

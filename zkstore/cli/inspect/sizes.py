@@ -6,7 +6,7 @@ import argparse
 from typing import Final
 
 from zkstore.cli import parsing
-from zkstore.cli.inspect.arguments import PATH_HELP, path_of, reading, record_of, view_of
+from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
 from zkstore.cli.inspect.screen import Screen, bar, path_text, size_text, table
 from zkstore.inspection import measuring
 from zkstore.inspection.measuring import Rank
@@ -48,7 +48,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     below = path_of(options.znode)
     view = view_of(source, options)
     record_of(view, below)
-    progress = reading(view, screen, below)
+    progress = read_progress(view, screen, below)
     if name == "top":
         count = _TOP if options.limit is None else options.limit or 1 << 62
         ranked = measuring.top(view, below, options.by, min(count, 1 << 20), progress)

@@ -9,12 +9,12 @@ from zkstore.cli.inspect.arguments import view_of
 from zkstore.cli.inspect.screen import Screen, duration_text, path_text, size_text, table, time_text
 from zkstore.cli.terminal import counted
 from zkstore.errors import StorageError
-from zkstore.inspection.facts import ImageFacts, SourceFacts
+from zkstore.inspection.facts import ImageInfo, SourceInfo
 from zkstore.inspection.source import Source
 from zkstore.inspection.view import View
 from zkstore.model import zxid as zxids
-from zkstore.storage.facts import ForgottenNote
-from zkstore.storage.image import Counts
+from zkstore.storage.facts import ErasureRecord
+from zkstore.storage.image import TreeCounts
 
 _PACE_SPAN_MS: Final = 60_000
 _REPLAY_TXNS_MAX: Final = 20_000
@@ -58,14 +58,14 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
         return None
 
 
-def _txns_after(facts: SourceFacts, image: ImageFacts) -> int:
+def _txns_after(facts: SourceInfo, image: ImageInfo) -> int:
     """Return a lower bound on the number of txns in the log after a checkpoint or snapshot."""
     if zxids.epoch_of(facts.end.zxid) == zxids.epoch_of(image.zxid):
         return facts.end.zxid - image.zxid
     return zxids.counter_of(facts.end.zxid)
 
 
-def _lines(facts: SourceFacts, view: View | None, counts: Counts | None, screen: Screen) -> list[str]:
+def _lines(facts: SourceInfo, view: View | None, counts: TreeCounts | None, screen: Screen) -> list[str]:
     rows = [(facts.kind, str(facts.path))]
     if view is not None:
         rows += _tree_rows(facts, view, counts)
@@ -80,7 +80,7 @@ def _lines(facts: SourceFacts, view: View | None, counts: Counts | None, screen:
     return lines + [screen.colour(f"! {trouble}", "red") for trouble in facts.problems]
 
 
-def _tree_rows(facts: SourceFacts, view: View, counts: Counts | None) -> list[tuple[str, str]]:
+def _tree_rows(facts: SourceInfo, view: View, counts: TreeCounts | None) -> list[tuple[str, str]]:
     znodes = counts.znodes if counts is not None else _znodes(facts, view)
     rows = [("znodes", "unknown; --full counts" if znodes is None else f"{znodes:,}")]
     if counts is not None:
@@ -95,7 +95,7 @@ def _tree_rows(facts: SourceFacts, view: View, counts: Counts | None) -> list[tu
     return rows
 
 
-def _znodes(facts: SourceFacts, view: View) -> int | None:
+def _znodes(facts: SourceInfo, view: View) -> int | None:
     """Return the number of znodes without a scan: LMDB's count for the base tree, plus the change since."""
     if facts.checkpoint is None and not facts.snapshots:
         return None
@@ -105,7 +105,7 @@ def _znodes(facts: SourceFacts, view: View) -> int | None:
     return None
 
 
-def _history_rows(facts: SourceFacts) -> list[tuple[str, str]]:
+def _history_rows(facts: SourceInfo) -> list[tuple[str, str]]:
     rows = []
     last = "" if facts.last_time_ms is None else f"  {time_text(facts.last_time_ms)}"
     rows.append(("newest zxid", f"{zxids.text(facts.end.zxid)}{last}"))
@@ -139,13 +139,13 @@ def _history_rows(facts: SourceFacts) -> list[tuple[str, str]]:
     return rows
 
 
-def forgotten_text(note: ForgottenNote) -> str:
+def forgotten_text(note: ErasureRecord) -> str:
     """Describe a use of `zkstore forget`: what was erased, by whom and when."""
     what = path_text(note.path.encode()) + (" and all below it" if note.with_subtree else "")
     return f"{counted(note.versions, 'earlier version')} of {what}, by {note.who}, {time_text(note.time_ms)}"
 
 
-def _history_text(facts: SourceFacts) -> str:
+def _history_text(facts: SourceInfo) -> str:
     """Describe the history's size and time span, and how long a span its budget would hold."""
     text = size_text(facts.history_bytes)
     span_ms = _span_ms(facts)
@@ -159,13 +159,13 @@ def _history_text(facts: SourceFacts) -> str:
     return text if pace_ms is None else f"{text}; at this pace that holds {duration_text(pace_ms)}"
 
 
-def _span_ms(facts: SourceFacts) -> int | None:
+def _span_ms(facts: SourceInfo) -> int | None:
     if facts.first_time_ms is None or facts.last_time_ms is None:
         return None
     return facts.last_time_ms - facts.first_time_ms
 
 
-def _span_at_this_pace_ms(facts: SourceFacts) -> int | None:
+def _span_at_this_pace_ms(facts: SourceInfo) -> int | None:
     """Estimate how far back history will reach when it fills its budget, or return None if it is too short to tell."""
     span_ms = _span_ms(facts)
     if facts.history_bytes_max is None or span_ms is None or span_ms < _PACE_SPAN_MS:
@@ -173,11 +173,11 @@ def _span_at_this_pace_ms(facts: SourceFacts) -> int | None:
     return span_ms * facts.history_bytes_max // facts.history_bytes if facts.history_bytes else None
 
 
-def _image_text(image: ImageFacts) -> str:
+def _image_text(image: ImageInfo) -> str:
     return f"{zxids.text(image.zxid)}  {image.znodes:,} znodes, {size_text(image.size_bytes)}"
 
 
-def _stop_text(facts: SourceFacts) -> str:
+def _stop_text(facts: SourceInfo) -> str:
     if facts.holder:
         return f"none: it is running, in use by {facts.holder}"
     if facts.clean is None:
@@ -185,7 +185,7 @@ def _stop_text(facts: SourceFacts) -> str:
     return f"clean, {time_text(facts.clean.time_ms)}, at {zxids.text(facts.clean.zxid)}"
 
 
-def _disk_text(facts: SourceFacts) -> str:
+def _disk_text(facts: SourceInfo) -> str:
     snapshots = sum(snapshot.size_bytes for snapshot in facts.snapshots)
     parts = [f"log {size_text(facts.log_file_bytes)}"] if facts.log_file_bytes else []
     if facts.checkpoint is not None:
@@ -194,11 +194,11 @@ def _disk_text(facts: SourceFacts) -> str:
     return f"{size_text(facts.total_bytes)} ({', '.join(parts)})" if parts else size_text(facts.total_bytes)
 
 
-def _formats_text(facts: SourceFacts) -> str:
+def _formats_text(facts: SourceInfo) -> str:
     return ", ".join(f"{what} {version}" for what, version in sorted(facts.formats.items()))
 
 
-def _value(facts: SourceFacts, view: View | None, counts: Counts | None) -> dict[str, Any]:
+def _value(facts: SourceInfo, view: View | None, counts: TreeCounts | None) -> dict[str, Any]:
     value: dict[str, Any] = {
         "path": str(facts.path),
         "kind": facts.kind,
@@ -240,7 +240,7 @@ def _value(facts: SourceFacts, view: View | None, counts: Counts | None) -> dict
     return value
 
 
-def _history_value(facts: SourceFacts) -> dict[str, Any]:
+def _history_value(facts: SourceInfo) -> dict[str, Any]:
     span_ms, pace_ms = _span_ms(facts), _span_at_this_pace_ms(facts)
     return {
         "used_bytes": facts.history_bytes,
@@ -252,7 +252,7 @@ def _history_value(facts: SourceFacts) -> dict[str, Any]:
     }
 
 
-def _image_value(image: ImageFacts) -> dict[str, Any]:
+def _image_value(image: ImageInfo) -> dict[str, Any]:
     return {
         **image._asdict(),
         "path": str(image.path),

@@ -7,13 +7,13 @@ from datetime import datetime
 from typing import Any
 
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.inspect.program import more
+from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.errors import RequestError, StorageError
 from zkstore.inspection import moments, txn_listing
 from zkstore.inspection.source import Source
 from zkstore.model import zxid as zxids
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
@@ -32,14 +32,14 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print one line per txn, oldest first."""
     after_zxid = 0 if options.since is None else _before(source, options.since)
     if options.after is not None:
-        after_zxid = max(after_zxid, moments.demand_zxid(options.after))
+        after_zxid = max(after_zxid, moments.require_zxid(options.after))
     until = options.until if options.until is not None else options.at
     up_to_zxid = source.info.end.zxid if until is None else source.resolve_until(until)
     limit, count, last = screen.limit(options.limit), 0, 0
     is_whole = options.path is None and options.session is None and limit is None
     is_countable = is_whole and zxids.epoch_of(after_zxid) == zxids.epoch_of(up_to_zxid)
     lines, origins = _Lines(screen), source.origins(up_to_zxid=after_zxid)
-    for zxid, txn in txn_listing.listed(
+    for zxid, txn in txn_listing.list_txns(
         source,
         after_zxid,
         up_to_zxid,
@@ -49,7 +49,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         progress=screen.progress("txns", up_to_zxid - after_zxid if is_countable else None),
     ):
         if count == limit:
-            more(options, zxids.text(last), screen)
+            print_next_page_hint(options, zxids.text(last), screen)
             return 0
         count, last = count + 1, zxid
         origin = origins.at(txn.session_id, zxid)
@@ -83,7 +83,7 @@ class _Lines:
     """Formats txns as lines. It caches the time and session columns, which usually repeat from txn to txn."""
 
     def __init__(self, screen: Screen) -> None:
-        self._names = {kind: screen.colour(f"{name:<13}", "cyan") for kind, name in txn_listing.NAMES.items()}
+        self._names = {kind: screen.colour(f"{name:<13}", "cyan") for kind, name in txn_listing.TXN_TYPE_NAMES.items()}
         self._second = -1
         self._time = ""
         self._session_id = 0
@@ -126,7 +126,7 @@ def _details(fields: dict[str, Any]) -> str:
     if "version" in fields:
         words.append(f"version {fields['version']}")
     if fields.get("acl") is not None:
-        words.append("acl " + on_a_line(",".join(f"{scheme}:{id_}:{perms}" for perms, scheme, id_ in fields["acl"])))
+        words.append("acl " + escape_line(",".join(f"{scheme}:{id_}:{perms}" for perms, scheme, id_ in fields["acl"])))
     if fields.get("owner"):
         words.append(f"owner {hex_text(fields['owner'])}")
     if "changes" in fields:
@@ -148,7 +148,7 @@ def _value(zxid: int, txn: Txn) -> dict[str, Any]:
         "time_ms": txn.time_ms,
         "session": hex_text(txn.session_id),
         "cxid": txn.cxid,
-        "type": txn_listing.NAMES[txn.kind],
+        "type": txn_listing.TXN_TYPE_NAMES[txn.kind],
         **_plain(txn_listing.fields_of(txn)),
     }
 

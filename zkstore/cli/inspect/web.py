@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Serve the web UI until Ctrl-C."""
-    opened = opening.of_files(source.info.path, options.log_directory)
+    opened = opening.for_files(source.info.path, options.log_directory)
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:

@@ -10,7 +10,7 @@ from zkstore.inspection.source import Source
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.escaping import is_text, on_a_line
+from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
 
@@ -92,7 +92,7 @@ def _acl(path: bytes, record: bytes, screen: Screen) -> None:
         entries = [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry)} for entry in acl]
         screen.value({"path": path_text(path), "acl": entries})
         return
-    for line in table([(on_a_line(entry.scheme), on_a_line(entry.id), _perms(entry)) for entry in acl]):
+    for line in table([(escape_line(entry.scheme), escape_line(entry.id), _perms(entry)) for entry in acl]):
         screen.line(line)
 
 

@@ -61,7 +61,7 @@ _SUPER: Final = "super"
 _DIGEST: Final = "digest"
 
 
-class Concerned(NamedTuple):
+class MatchedAcl(NamedTuple):
     """The entries of an ACL that apply to this client.
 
     Attributes:
@@ -107,7 +107,7 @@ async def _access(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult("\n".join(shown), value)
 
 
-def _explain(path: str, matched: Concerned | None) -> list[str]:
+def _explain(path: str, matched: MatchedAcl | None) -> list[str]:
     """Return one line for each permission on `path`."""
     if matched is None:
         return [f"{path}: you need read or admin to see its ACL, and you have neither"]
@@ -127,14 +127,14 @@ async def _explain_parent(shell: Shell, path: str, identities: list[Identity], n
     return [line, *_other_passwords(parent, matched)]
 
 
-def _other_passwords(path: str, matched: Concerned) -> list[str]:
+def _other_passwords(path: str, matched: MatchedAcl) -> list[str]:
     return [
         f"the ACL of {path} names {on_a_line(name)} with a different password than yours"
         for name in matched.other_passwords
     ]
 
 
-def _line(name: str, where: str, matched: Concerned, permission: int, use: str) -> str:
+def _line(name: str, where: str, matched: MatchedAcl, permission: int, use: str) -> str:
     granted, perhaps = matched.granting(permission), matched.perhaps_granting(permission)
     verdict = "no"
     if granted:
@@ -144,24 +144,24 @@ def _line(name: str, where: str, matched: Concerned, permission: int, use: str) 
     return f"{name} {where} ({use}): {verdict}"
 
 
-async def _match_at(shell: Shell, path: str, identities: list[Identity]) -> Concerned | None:
+async def _match_at(shell: Shell, path: str, identities: list[Identity]) -> MatchedAcl | None:
     """Match a znode's ACL against this client, or return None if it may not read the ACL. Raises NoNodeError."""
     try:
-        return concerning((await shell.client.get_acl(path))[0], identities)
+        return match_acl((await shell.client.get_acl(path))[0], identities)
     except NoAuthError:
         return None
 
 
-def concerning(acl: tuple[Acl, ...], identities: list[Identity]) -> Concerned:
+def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
     """Determine which entries of an ACL, as the server returned it, match this client.
 
     The server reports only the user names of the client's digest identities. Whether a password matches is inferred
     from the ACL's form: a client with admin permission sees it in full, and one with only read sees redacted digests.
     """
     if acls.has_super(identities):
-        return Concerned([Acl(acls.ALL, _SUPER, "")], [], [])
+        return MatchedAcl([Acl(acls.ALL, _SUPER, "")], [], [])
     if not acl:
-        return Concerned([Acl(acls.ALL, "", "")], [], [])
+        return MatchedAcl([Acl(acls.ALL, "", "")], [], [])
     users = {identity.id for identity in identities if identity.scheme == _DIGEST}
     certain = [entry for entry in acl if entry.scheme != _DIGEST and _matches(entry, identities)]
     named = [entry for entry in acl if entry.scheme == _DIGEST and _user_of(entry) in users]
@@ -173,7 +173,7 @@ def concerning(acl: tuple[Acl, ...], identities: list[Identity]) -> Concerned:
         certain += reasons
         possible.remove(reasons[0])
     other_passwords = {f"{_DIGEST}:{_user_of(entry)}": None for entry in named if entry not in certain + possible}
-    return Concerned([entry for entry in acl if entry in certain], possible, list(other_passwords))
+    return MatchedAcl([entry for entry in acl if entry in certain], possible, list(other_passwords))
 
 
 def _matches(entry: Acl, identities: list[Identity]) -> bool:

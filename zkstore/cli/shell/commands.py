@@ -10,7 +10,7 @@ from zkstore.cli.shell.shell import HISTORY_LINES, Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, split
 from zkstore.cli.shell.text import CommandResult
 from zkstore.errors import ClientError, ZkStoreError
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 from zkstore.version import VERSION
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def _entry(shell: Shell, number: str) -> str:
         raise UsageError("Command index out of range") from None
 
 
-def meant(shell: Shell, words: list[str]) -> list[str]:
+def resolve_redo(shell: Shell, words: list[str]) -> list[str]:
     """Return the command that will actually run: for `redo`, the command that it repeats."""
     if words[0] == "redo" and len(words) == 2:
         with suppress(UsageError):
@@ -114,13 +114,13 @@ COMMANDS: Final[dict[str, Command]] = {
 def is_offline(words: list[str]) -> bool:
     """Return whether a command can run without a server. An unknown command can."""
     command = COMMANDS.get(words[0])
-    return command is None or not command.needs_connection or reference.is_asked(words[1:])
+    return command is None or not command.needs_connection or reference.wants_help(words[1:])
 
 
-def ends_with_answer(words: list[str]) -> bool:
+def is_one_shot(words: list[str]) -> bool:
     """Return whether a plain `Shell` can run a command, because it sets no watch and does not manage the session."""
     command = COMMANDS.get(words[0])
-    if command is None or reference.is_asked(words[1:]):
+    if command is None or reference.wants_help(words[1:]):
         return True
     try:
         line = command.parse(words[1:])
@@ -138,13 +138,13 @@ def _find_command(name: str) -> Command:
     near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_SIMILARITY_CUTOFF)), None)
     near = _REPLACEMENTS.get(name, near)
     advice = f"did you mean {near}?" if near else "`help` lists the commands"
-    raise UsageError(f"Command not found {on_a_line(name)}; {advice}")
+    raise UsageError(f"Command not found {escape_line(name)}; {advice}")
 
 
 async def run(shell: Shell, words: list[str]) -> CommandResult:
     """Run one command. Raises UsageError, or any of the client's errors."""
     command = _find_command(words[0])
-    if reference.is_asked(words[1:]):
+    if reference.wants_help(words[1:]):
         command, words = COMMANDS["help"], ["help", command.name]
     line = command.parse(words[1:])
     if line.note:

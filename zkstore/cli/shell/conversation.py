@@ -13,7 +13,7 @@ import trio
 
 from zkstore.cli import terminal
 from zkstore.cli.shell import text
-from zkstore.cli.shell.commands import execute, is_offline, meant
+from zkstore.cli.shell.commands import execute, is_offline, resolve_redo
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import INTERRUPTED, Settings
 from zkstore.cli.shell.syntax import is_comment, quote_left_open, split
@@ -63,7 +63,7 @@ async def _dispatch(shell: LiveShell, command: list[str], at_terminal: bool) -> 
     try:
         return await _open(shell) or await _loop(shell, read_commands(sys.stdin), is_script=True)
     except UnicodeDecodeError as error:
-        terminal.complain(
+        terminal.print_error(
             f"zkstore shell: the input begins as {error.encoding} but then changes its encoding; the rest was not run"
         )
         return 1
@@ -73,10 +73,10 @@ async def _open(shell: LiveShell) -> int:
     try:
         await shell.open(shell.servers)
     except ConfigError as error:
-        terminal.complain(f"zkstore shell: {error}")
+        terminal.print_error(f"zkstore shell: {error}")
         return 2
     except (ConnectionLossError, AuthFailedError, ClientError) as error:
-        terminal.complain(f"zkstore shell: {error}")
+        terminal.print_error(f"zkstore shell: {error}")
         return 1
     return 0
 
@@ -108,7 +108,7 @@ async def _interruptible(shell: LiveShell, words: list[str]) -> int:
 
     The command is also cancelled if no server responds for a whole session timeout, so that a script cannot hang.
     """
-    command = meant(shell, words)
+    command = resolve_redo(shell, words)
     status = 0 if command[0] == "watch" else INTERRUPTED
     with trio.open_signal_receiver(signal.SIGINT) as interrupts, trio.CancelScope() as scope:
         async with trio.open_nursery() as nursery:
@@ -136,7 +136,7 @@ async def _interruptible(shell: LiveShell, words: list[str]) -> int:
 # --- reading commands from a pipe or a file, in any encoding and with any line endings ----------------
 
 
-class Joining:
+class LineJoiner:
     """Joins lines, given with their line endings, into commands. A command continues while a quote is open."""
 
     def __init__(self) -> None:
@@ -168,7 +168,7 @@ async def read_commands(stream: IO[str]) -> AsyncGenerator[str, None]:
     """Yield each command as soon as it is complete. Raises UnicodeError if the input changes its encoding."""
     if isinstance(stream, io.TextIOWrapper):  # An embedding program may have replaced stdin.
         await trio.to_thread.run_sync(_detect_encoding, stream, abandon_on_cancel=True)
-    joiner = Joining()
+    joiner = LineJoiner()
     while line := await trio.to_thread.run_sync(stream.readline, abandon_on_cancel=True):
         for command in joiner.add(line):
             yield command

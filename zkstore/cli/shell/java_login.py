@@ -46,7 +46,7 @@ def from_variables(environ: Mapping[str, str]) -> Identities:
     try:
         credential = _read(Path(options[_FILE]), options.get(_SECTION, "Client"), options)
     except ConfigError as error:
-        terminal.complain(f"{error}. Going on without a login")
+        terminal.print_error(f"{error}. Going on without a login")
         return Identities()
     return Identities([] if credential is None else [("sasl", credential)], is_from_flag=False)
 
@@ -87,6 +87,6 @@ def _configure_kerberos(options: Mapping[str, str], jvm_options: Mapping[str, st
     if "principal" not in options:
         raise ConfigError(f'{place}: keyTab without principal="NAME@REALM"')
     try:
-        gssapi.use_keys(options["keyTab"], options["principal"])
+        gssapi.use_keytab(options["keyTab"], options["principal"])
     except gssapi.GssError as error:
         raise ConfigError(f"{place}: {error}; correct principal or keyTab") from None

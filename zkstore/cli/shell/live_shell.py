@@ -17,7 +17,7 @@ from zkstore.cli.shell.shell import Settings, Shell
 from zkstore.client import Client, SessionState, Watch, WatchEvent, connect, dial_tcp, dial_tls
 from zkstore.errors import ClientError
 
-PATIENCE_S: Final = 2.0
+SLOW_CONNECT_S: Final = 2.0
 """After this long without a connection, the shell reports that it is still trying."""
 
 _POLL_INTERVAL_S: Final = 0.1
@@ -113,11 +113,11 @@ class LiveShell(Shell):
             released.set()
 
     async def _report_slow_connect(self, client: Client) -> None:
-        await trio.sleep(PATIENCE_S)
+        await trio.sleep(SLOW_CONNECT_S)
         if client.state is SessionState.CONNECTING:
-            from zkstore.cli.call_trouble import nothing_listens  # Imported here to keep startup fast.
+            from zkstore.cli.call_trouble import no_listener_hint  # Imported here to keep startup fast.
 
-            terminal.complain(f"still trying {self.servers} ({client.failure}){nothing_listens(self.servers)}")
+            terminal.print_error(f"still trying {self.servers} ({client.failure}){no_listener_hint(self.servers)}")
 
     async def wait_given_up(self) -> None:
         """Wait until the servers have been unreachable for so long that the session must have expired."""

@@ -89,7 +89,7 @@ def _members(path: Path) -> str:
         raise UsageError(f"Error processing {path}: {error}") from None
     members = [(key, value) for key, value, _ in given if key != "version"]
     for key, value in members:
-        if not decoding.is_sound(key + value):
+        if not decoding.is_valid(key + value):
             raise UsageError(f"Error processing {path}: it is not UTF-8; save the file as UTF-8 text")
         if key.startswith("server.") and _MEMBER.fullmatch(value) is None:
             raise UsageError(f"Error processing {path}: {key}={value} does not have the form host:port:port;port")

@@ -71,6 +71,6 @@ async def watch(shell: LiveShell, line: CommandLine, path: str) -> None:
     after_zxid = await _zxid(shell, line.values[FROM], path)
     if not (await shell.client.history.facts()).sees_all:
         shell.print_error("only the user super sees events of znodes that no longer exist (`zkstore manual security`)")
-    from zkstore.client.resuming import Resumption  # Imports trio, which most commands avoid.
+    from zkstore.client.resuming import ResumableWatch  # Imports trio, which most commands avoid.
 
-    await Resumption(shell.client, path, after_zxid, shell.print_event).run()
+    await ResumableWatch(shell.client, path, after_zxid, shell.print_event).run()

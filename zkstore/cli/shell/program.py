@@ -8,7 +8,7 @@ import os
 from zkstore.cli import credentials, parsing, terminal
 from zkstore.cli.parsing import Parser
 from zkstore.cli.shell import java_login
-from zkstore.cli.shell.commands import ends_with_answer, execute, is_offline
+from zkstore.cli.shell.commands import execute, is_offline, is_one_shot
 from zkstore.cli.shell.shell import INTERRUPTED, Settings, Shell
 from zkstore.cli.tls_flags import add_arguments, tls_context
 from zkstore.client import hosts
@@ -41,7 +41,7 @@ def main(arguments: list[str]) -> int:
     try:
         tls = tls_context(options)
     except ConfigError as error:
-        terminal.complain(f"zkstore shell: {error}")
+        terminal.print_error(f"zkstore shell: {error}")
         return 2
     settings = Settings(
         servers=options.server,
@@ -55,7 +55,7 @@ def main(arguments: list[str]) -> int:
     status = 1
     unwritable: BaseException | None = None
     try:
-        status = _run(settings, [as_given(word) for word in options.command])
+        status = _run(settings, [decode_argument(word) for word in options.command])
     except* KeyboardInterrupt:
         status = INTERRUPTED
     except* BrokenPipeError:
@@ -79,7 +79,7 @@ def _run(settings: Settings, command: list[str]) -> int:
     return status
 
 
-def as_given(word: str) -> str:
+def decode_argument(word: str) -> str:
     """Decode an argument's raw bytes as UTF-8, as the server will, regardless of the locale."""
     return os.fsencode(word).decode("utf-8", "surrogateescape")
 
@@ -151,7 +151,7 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
 
     Return None if the command was not sent. The caller then uses `repl`, which can retry and explain failures.
     """
-    if not ends_with_answer(command):
+    if not is_one_shot(command):
         return None
     if is_offline(command):
         return finish(execute(Shell(settings), command))

@@ -27,7 +27,7 @@ from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.syntax import quote_left_open, quoted, split, unfinished_word
 from zkstore.cli.shell.text import state_name
 from zkstore.cli.shell.znodes import join
-from zkstore.cli.terminal import complain, on_a_line
+from zkstore.cli.terminal import on_a_line, print_error
 from zkstore.errors import ZkStoreError
 
 COMPLETION_S_MAX = 1.0
@@ -45,7 +45,7 @@ async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
         prompt_continuation="> ",
     )
     if notice:
-        complain(notice)
+        print_error(notice)
     print("Welcome to ZooKeeper! `help` lists the commands, Tab completes, Ctrl-D ends.", flush=True)
     while True:
         prompt = f"[zk: {shell.servers}({state_name(shell.state)}) {len(shell.history)}] "

@@ -17,12 +17,12 @@ from zkstore.cli.terminal import counted
 from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import shapes
-from zkstore.client.recipes.shapes import Participant, Use, VisibleZnodes
+from zkstore.client.recipes.shapes import DetectedRecipe, Participant, VisibleZnodes
 from zkstore.client.refusals import error_for
 from zkstore.client.session.frames import PlannedRequest
-from zkstore.client.transaction import in_parts
+from zkstore.client.transaction import in_batches
 from zkstore.errors import NoAuthError, NoNodeError
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
 from zkstore.wire.opcodes import Opcode
@@ -68,7 +68,7 @@ class _ZnodeCache:
         await self.list(sorted(self._to_list))
         # The client has no public API for pipelining reads without an event loop.
         carrier, chroot = self._client._sender, self._client._chroot
-        for some in in_parts(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
+        for some in in_batches(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
             bodies = (PathWatchRequest(chroot.to_server(path), False).encode() for path in some)
             replies = await carrier.request_all([PlannedRequest(Opcode.GET_DATA, body, None) for body in bodies])
             for path, reply in zip(some, replies, strict=True):
@@ -91,7 +91,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
         below: list[str] = []
         for parent in level:
             names = source.listings[parent] or []
-            contenders = {place.znode for place in shapes.places_of(names, of_any_client=True)}
+            contenders = {place.znode for place in shapes.parse_contenders(names, of_any_client=True)}
             below += (child_of(parent, name) for name in names if name not in contenders)
         await source.list(below[:left])
         if len(below) > left:
@@ -100,8 +100,10 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
     return False
 
 
-async def _recognise(source: _ZnodeCache, recognise: Callable[[str, VisibleZnodes], Use | None]) -> list[Use]:
-    uses: dict[str, Use] = {}
+async def _recognise(
+    source: _ZnodeCache, recognise: Callable[[str, VisibleZnodes], DetectedRecipe | None]
+) -> list[DetectedRecipe]:
+    uses: dict[str, DetectedRecipe] = {}
     paths = [path for path, names in source.listings.items() if names]
     while paths:
         again = []
@@ -126,13 +128,13 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     source.listings[top] = sorted(await shell.client.children(top))
     is_cut = await _walk(source, top, limit)
     closed = list(source.closed)
-    uses = await _recognise(source, shapes.lock_at if what == "locks" else shapes.service_at)
-    notices = [] if uses else [f"No {what} are in use at or below {on_a_line(top)}."]
+    uses = await _recognise(source, shapes.detect_lock if what == "locks" else shapes.detect_service)
+    notices = [] if uses else [f"No {what} are in use at or below {escape_line(top)}."]
     if is_cut:
         notices.append(f"The search stopped after {counted(limit, 'znode')}. Give a deeper path or a higher --limit.")
     if closed:
         notices.append(
-            f"It skipped {counted(len(closed), 'znode')} that you may not read, such as {on_a_line(closed[0])}."
+            f"It skipped {counted(len(closed), 'znode')} that you may not read, such as {escape_line(closed[0])}."
         )
     rows = None if "--all" in line.flags else SHOWN_MAX
     blocks = ("\n".join(_lines(use, rows)) for use in uses)
@@ -140,12 +142,12 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     return CommandResult("\n\n".join(blocks) or None, value, " ".join(notices))
 
 
-def _lines(use: Use, rows: int | None) -> Iterator[str]:
+def _lines(use: DetectedRecipe, rows: int | None) -> Iterator[str]:
     """Yield the table for one lock or service. Names are escaped even in a pipe: a line break could forge a row."""
-    yield on_a_line(f"{use.path}: {use.recipe} ({use.style}); {use.summary}")
+    yield escape_line(f"{use.path}: {use.recipe} ({use.style}); {use.summary}")
     is_service = use.participants[0].instance is not None
     head = ["STATE", "ADDRESS" if is_service else "NAME", "SESSION", "SINCE", "DETAILS" if is_service else "FENCE"]
-    table = [head, *([on_a_line(cell) for cell in _cells(each)] for each in use.participants[:rows])]
+    table = [head, *([escape_line(cell) for cell in _cells(each)] for each in use.participants[:rows])]
     widths = [min(_PADDED_MAX, max(map(len, column))) for column in zip(*table, strict=True)]
     for row in table:
         yield "".join(f"  {cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -162,7 +164,7 @@ def _cells(each: Participant) -> list[str]:
     return [state, each.name or "-", session, text.local_time(stat.ctime_ms), last]
 
 
-def _use_value(use: Use) -> dict[str, object]:
+def _use_value(use: DetectedRecipe) -> dict[str, object]:
     value: dict[str, object] = {"path": use.path, "recipe": use.recipe, "style": use.style}
     members = [_participant_value(each) for each in use.participants]
     if use.participants[0].instance is not None:

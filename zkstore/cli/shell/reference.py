@@ -179,7 +179,7 @@ def explanation_value(command: Command) -> dict[str, object]:
     return {"name": command.name, "usage": _usage(command), **PAGES[command.name]._asdict()}
 
 
-def is_asked(arguments: list[str]) -> bool:
+def wants_help(arguments: list[str]) -> bool:
     """Return whether a command's arguments include -h or --help."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
     return not _HELP_FLAGS.isdisjoint(arguments[:end])

@@ -80,28 +80,28 @@ class Shell:
         """Print a command's result, after any events that arrived before its reply."""
         self.print_waiting_events()
         if result.notice:
-            terminal.complain(result.notice)
+            terminal.print_error(result.notice)
         if self.settings.as_json:
             self.print_value(result.value)
         elif result.text is not None:
-            terminal.say(result.text)
+            terminal.print_text(result.text)
 
     def print_value(self, value: object) -> None:
         """Print a value as one line of JSON."""
-        terminal.say_value(value)
+        terminal.print_json(value)
 
     def print_error(self, message: str) -> None:
         """Print a message of one or more lines on stderr."""
         self.print_waiting_events()
         for line in message.split("\n"):
-            terminal.complain(line)
+            terminal.print_error(line)
 
     def print_event(self, event: WatchEvent) -> None:
         """Print one watch event."""
         if self.settings.as_json:
             self.print_value(text.event_value(event))
         else:
-            terminal.say(text.event_text(event))
+            terminal.print_text(text.event_text(event))
 
     def print_waiting_events(self) -> None:
         """Print the events that have arrived. A single-command shell has none."""

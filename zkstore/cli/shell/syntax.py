@@ -13,7 +13,7 @@ from zkstore.cli.shell.text import CommandResult
 from zkstore.errors import ZkStoreError
 from zkstore.model import paths
 from zkstore.model.acl import Acl
-from zkstore.model.escaping import on_a_line
+from zkstore.model.escaping import escape_line
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
@@ -132,7 +132,7 @@ class Command(NamedTuple):
         if not self.min_words <= len(words) <= self.max_words:
             usage = f"{self.name} {self.usage}".rstrip()
             if self.max_words < len(words):
-                usage += f"\n{on_a_line(words[self.max_words])!r} is one word too many"
+                usage += f"\n{escape_line(words[self.max_words])!r} is one word too many"
                 usage += "; put quotes around text with spaces" if self.max_words else ""
             raise UsageError(usage)
         for word in [
@@ -141,7 +141,7 @@ class Command(NamedTuple):
             *words[len(words) if self.binary_word is None else self.binary_word + 1 :],
         ]:
             if not _is_text(word):
-                raise UsageError(f"{on_a_line(word)} is not UTF-8; only a znode's data may be other bytes")
+                raise UsageError(f"{escape_line(word)} is not UTF-8; only a znode's data may be other bytes")
         return CommandLine(frozenset(flags), values, tuple(words), note)
 
     def _split_options(self, argument: str) -> list[str]:
@@ -220,8 +220,8 @@ def check_path(path: str) -> str:
         raise UsageError("Path must start with / character")
     if path != "/" and path.endswith("/"):
         raise UsageError("Path must not end with / character")
-    if flaw := paths.flaw(data_of(path)):
-        raise UsageError(f'Invalid path string "{on_a_line(path)}": {flaw}')
+    if flaw := paths.invalid_reason(data_of(path)):
+        raise UsageError(f'Invalid path string "{escape_line(path)}": {flaw}')
     return path
 
 

@@ -13,7 +13,7 @@ from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_pat
 from zkstore.cli.shell.text import CommandResult
 from zkstore.cli.terminal import on_a_line
 from zkstore.client.operations import Operations
-from zkstore.client.transaction import in_parts
+from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL
@@ -136,7 +136,7 @@ async def children_of_each(
 ) -> dict[str, list[str]]:
     """Return the child names of each path that still exists. See `subtree` for `closed`."""
     by_parent: dict[str, list[str]] = {}
-    for some in in_parts(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
+    for some in in_batches(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
         for path, names in zip(some, await client.children_of(some, watch=watch), strict=True):
             if isinstance(names, NoAuthError) and closed is not None:
                 closed.append(path)
@@ -162,7 +162,7 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
         raise UsageError("-b takes a number greater than zero")
     paths = await subtree(shell.client, check_path(line.word(0)))
     paths.reverse()  # Children now precede their parents.
-    for some in in_parts(paths, lambda path: len(path.encode()), batch):
+    for some in in_batches(paths, lambda path: len(path.encode()), batch):
         transaction = shell.client.transaction()
         for path in some:
             transaction.delete(path)

@@ -14,21 +14,21 @@ import trio
 from zkstore.cli import call_trouble, local_servers
 from zkstore.cli.takeover import old_machines, plan, shell_lines
 from zkstore.cli.takeover.old_machines import MachineError, OldMachine, OldServer
-from zkstore.cli.takeover.shell_lines import ProcessPlace
+from zkstore.cli.takeover.shell_lines import ProcessLocator
 from zkstore.client.hosts import Address
 from zkstore.errors import ProtocolError
 from zkstore.takeover import succession_call
-from zkstore.takeover.succession import SuccessionOrder, SuccessionStage
+from zkstore.takeover.succession import TakeoverRequest, TakeoverStage
 from zkstore.takeover.takeover import (
     Action,
+    CallServer,
+    Coordinator,
     KillVoter,
+    ParticipantReport,
     ReleaseVoter,
     Step,
     StopVoter,
-    SuccessionReport,
-    SuccessionVerb,
-    Takeover,
-    TellServer,
+    TakeoverVerb,
 )
 
 _POLL_INTERVAL_S: Final = 0.01
@@ -59,23 +59,23 @@ class NewServers:
         lines = []
         for number, address in enumerate(self.addresses):
             try:
-                report = await self.send(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": "no takeover"})
+                report = await self.send(number, {"verb": TakeoverVerb.WITHDRAW.value, "name": "no takeover"})
             except (OSError, ProtocolError) as error:
-                lines.append(f"{address}: {call_trouble.why(error)}")
+                lines.append(f"{address}: {call_trouble.describe(error)}")
             else:
-                if report.reason == succession_call.NO_PROOF:
+                if report.reason == succession_call.NOT_AUTHORISED:
                     lines.append(f"{address}: it refuses takeover commands; {report.reason}")
         return lines
 
-    async def send(self, number: int, message: Mapping[str, Any]) -> SuccessionReport:
+    async def send(self, number: int, message: Mapping[str, Any]) -> ParticipantReport:
         """Send a command and return the server's report. Raises OSError and ProtocolError."""
         with trio.move_on_after(_COMMAND_TIMEOUT_S):
             report = await self._order(number, message)
-            if report["reason"] == succession_call.NO_PROOF:  # The server may have restarted with a new token.
+            if report["reason"] == succession_call.NOT_AUTHORISED:  # The server may have restarted with a new token.
                 self._tokens[number] = await trio.to_thread.run_sync(local_servers.tokens_at, *self.addresses[number])
                 report = await self._order(number, message)
-            return SuccessionReport(
-                SuccessionStage(report["stage"]), *(report[name] for name in SuccessionReport._fields[1:])
+            return ParticipantReport(
+                TakeoverStage(report["stage"]), *(report[name] for name in ParticipantReport._fields[1:])
             )
         raise TimeoutError(f"no answer within {_COMMAND_TIMEOUT_S:g} s")
 
@@ -84,14 +84,14 @@ class NewServers:
         return await succession_call.call(*self.addresses[number], {**message, **proof}, self.tls)
 
 
-class Way(NamedTuple):
+class MachineAccess(NamedTuple):
     """How to reach the old machines: start a shell with `run`, or wait at `listen` for the operator's shells."""
 
     run: str | None
     listen: str | None
 
 
-class Course:
+class TakeoverDriver:
     """Drives one takeover attempt. `say` is called with a line for each step.
 
     Attributes:
@@ -111,7 +111,7 @@ class Course:
     ) -> None:
         held = [each for each in old if each.is_voter and each != leader]
         left = [leader, *(each for each in old if not each.is_voter)]
-        self._order = SuccessionOrder(
+        self._order = TakeoverRequest(
             secrets.token_hex(_NAME_BYTES),
             epoch,
             plan.election_ports(held),
@@ -122,7 +122,7 @@ class Course:
         )
         self._held = {each.server_id for each in held}
         numbers = range(len(servers.addresses))
-        self.takeover = Takeover(
+        self.takeover = Coordinator(
             self._order, numbers, [each.server_id for each in held], [each.server_id for each in left]
         )
         self.pause_ms = 0
@@ -134,7 +134,7 @@ class Course:
         self._stopped_s = 0.0
         self._step: Step | None = None
 
-    async def run(self, way: Way, place: ProcessPlace) -> None:
+    async def run(self, way: MachineAccess, place: ProcessLocator) -> None:
         """Run the takeover until it succeeds or is called off. Raises MachineError if it cannot begin."""
         async with AsyncExitStack() as stack:
             for machine in await self._connect(way, place, stack):
@@ -144,18 +144,19 @@ class Course:
                 await machine.expect("fence", "fenced")
             await self._execute()
 
-    async def _connect(self, way: Way, place: ProcessPlace, stack: AsyncExitStack) -> list[OldMachine]:
+    async def _connect(self, way: MachineAccess, place: ProcessLocator, stack: AsyncExitStack) -> list[OldMachine]:
         """Open a shell on each old machine."""
         scripts = {
-            each: shell_lines.line(place.at(each.host, each.server_id), self._order.hold_ms) for each in self._old
+            each: shell_lines.control_script(place.at(each.host, each.server_id), self._order.hold_ms)
+            for each in self._old
         }
         if way.run is not None:
             return [
-                await stack.enter_async_context(old_machines.opened(server, way.run, script))
+                await stack.enter_async_context(old_machines.open_shell(server, way.run, script))
                 for server, script in scripts.items()
             ]
         assert way.listen is not None, "one of the two is given"
-        reception = await stack.enter_async_context(old_machines.reception(way.listen))
+        reception = await stack.enter_async_context(old_machines.listen_for_shells(way.listen))
         for server, script in scripts.items():
             self._say(f"--- on the machine of {server}, as root:\n{reception.line(server, script)}")
         self._say("--- waiting until all of these lines have been run")
@@ -186,7 +187,7 @@ class Course:
 
     async def _do(self, action: Action) -> None:
         takeover = self.takeover
-        if isinstance(action, TellServer):
+        if isinstance(action, CallServer):
             await self._command_server(action)
             return
         machine = self._machines[action.voter]
@@ -225,25 +226,25 @@ class Course:
         with suppress(MachineError), trio.move_on_after(_BEST_EFFORT_TIMEOUT_S):
             await machine.send(word)
 
-    async def _command_server(self, action: TellServer) -> None:
+    async def _command_server(self, action: CallServer) -> None:
         """Send a command to a new server, then poll its status for as long as the takeover waits in this step."""
         takeover, number = self.takeover, action.server
         step = takeover.step
         message: dict[str, Any] = {"verb": action.verb.value, "name": self._order.name}
-        if action.verb is SuccessionVerb.PREPARE:
+        if action.verb is TakeoverVerb.PREPARE:
             message["order"] = self._order
-        elif action.verb is SuccessionVerb.ARM:
+        elif action.verb is TakeoverVerb.ARM:
             message["after_zxid"] = action.after_zxid
         try:
             report = await self._servers.send(number, message)
-            if action.verb is SuccessionVerb.PREPARE and report.stage is SuccessionStage.PREPARED:
+            if action.verb is TakeoverVerb.PREPARE and report.stage is TakeoverStage.PREPARED:
                 await self._check_reachability(number)
             takeover.reported(number, report)
             while takeover.step is step and step in (Step.PREPARING, Step.PASSING, Step.ARMING):
                 await trio.sleep(_POLL_INTERVAL_S)
                 takeover.reported(number, await self._servers.send(number, {"verb": succession_call.STATUS}))
         except (OSError, ProtocolError) as error:
-            takeover.fail(f"{self._servers.addresses[number]}: {call_trouble.why(error)}")
+            takeover.fail(f"{self._servers.addresses[number]}: {call_trouble.describe(error)}")
 
     async def _check_reachability(self, number: int) -> None:
         """Warn if a new server cannot reach the old voters, and so could not learn the outcome if this command died."""

@@ -12,8 +12,8 @@ from typing import IO, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.takeover.shell_lines import ProcessPlace, filled
-from zkstore.cli.takeover.shell_lines import line as shell_line
+from zkstore.cli.takeover.shell_lines import ProcessLocator, fill_template
+from zkstore.cli.takeover.shell_lines import control_script as shell_line
 from zkstore.errors import ZkStoreError
 
 _BYTES_MAX: Final = 1 << 12
@@ -125,9 +125,9 @@ class OldMachine:
 
 
 @asynccontextmanager
-async def opened(server: OldServer, run: str, script: str) -> AsyncIterator[OldMachine]:
+async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[OldMachine]:
     """Start `script` through the --run command, and close its input on exit. Raises MachineError."""
-    command = shlex.split(filled(run, server.host, server.server_id))
+    command = shlex.split(fill_template(run, server.host, server.server_id))
     with tempfile.TemporaryFile() as errors:  # Not a pipe, because the shell must outlive this command.
         try:
             # A new session keeps Ctrl-C from reaching the shell, which only this command controls.
@@ -148,19 +148,19 @@ async def opened(server: OldServer, run: str, script: str) -> AsyncIterator[OldM
                 await process.wait()
 
 
-async def objections(old: Sequence[OldServer], leader: OldServer, run: str, place: ProcessPlace) -> list[str]:
+async def check_all(old: Sequence[OldServer], leader: OldServer, run: str, place: ProcessLocator) -> list[str]:
     """Run the takeover's initial check on each machine, changing nothing. Return a line for each failure."""
     failures = []
     for server in old:
         try:
-            async with opened(server, run, shell_line(place.at(server.host, server.server_id), 0)) as machine:
+            async with open_shell(server, run, shell_line(place.at(server.host, server.server_id), 0)) as machine:
                 await machine.check(leader)
         except MachineError as error:
             failures.append(str(error))
     return failures
 
 
-class Reception:
+class ShellListener:
     """Accepts connections from shells that the operator starts by hand. Each authenticates with a one-time secret."""
 
     def __init__(self, listeners: Sequence[trio.SocketListener], place: str) -> None:
@@ -207,7 +207,7 @@ class Reception:
 
 
 @asynccontextmanager
-async def reception(place: str) -> AsyncIterator[Reception]:
+async def listen_for_shells(place: str) -> AsyncIterator[ShellListener]:
     """Listen at HOST:PORT, which must be reachable from the old machines. Raises MachineError."""
     host, _, port = place.rpartition(":")
     try:
@@ -217,4 +217,4 @@ async def reception(place: str) -> AsyncIterator[Reception]:
     async with AsyncExitStack() as stack:
         for listener in listeners:
             await stack.enter_async_context(listener)
-        yield Reception(listeners, place)
+        yield ShellListener(listeners, place)

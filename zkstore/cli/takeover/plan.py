@@ -17,7 +17,7 @@ from zkstore.client.hosts import Address
 from zkstore.errors import ConfigError, ProtocolError, ZkStoreError
 from zkstore.model.zxid import epoch_of
 from zkstore.takeover import succession_call
-from zkstore.takeover.succession import Place, SuccessionStage
+from zkstore.takeover.succession import Place, TakeoverStage
 from zkstore.zab import membership
 from zkstore.zab.membership import host_and_port
 
@@ -39,12 +39,12 @@ class NewServer:
     trouble: str = ""
 
     @property
-    def stage(self) -> SuccessionStage | None:
+    def stage(self) -> TakeoverStage | None:
         """The server's stage in the takeover, or None if it did not respond."""
-        return SuccessionStage(self.report["stage"]) if "stage" in self.report else None
+        return TakeoverStage(self.report["stage"]) if "stage" in self.report else None
 
 
-async def ask_all(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
+async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
     """Fetch the reports of all new servers concurrently."""
     by_address = {address: NewServer(address, {}, f"no answer within {_CALL_TIMEOUT_S:g} s") for address in addresses}
 
@@ -54,9 +54,9 @@ async def ask_all(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> l
                 answer = await succession_call.call(*address, {"verb": succession_call.STATUS}, tls)
                 by_address[address] = NewServer(address, answer)
         except ProtocolError as error:
-            by_address[address] = NewServer(address, {}, f"{error}{call_trouble.hint(tls)}")
+            by_address[address] = NewServer(address, {}, f"{error}{call_trouble.tls_hint(tls)}")
         except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name.
-            by_address[address] = NewServer(address, {}, call_trouble.why(error))
+            by_address[address] = NewServer(address, {}, call_trouble.describe(error))
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
@@ -64,15 +64,15 @@ async def ask_all(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> l
     return list(by_address.values())
 
 
-def are_well(servers: Sequence[NewServer]) -> bool:
+def are_healthy(servers: Sequence[NewServer]) -> bool:
     """Return whether all servers follow a leader of the old ensemble, or all have taken over."""
     stages = {each.stage for each in servers}
-    if stages == {SuccessionStage.FOLLOWING}:
+    if stages == {TakeoverStage.FOLLOWING}:
         return all(each.report["epoch"] for each in servers)
-    return stages == {SuccessionStage.SUCCEEDED}
+    return stages == {TakeoverStage.SUCCEEDED}
 
 
-def objections(servers: Sequence[NewServer]) -> list[str]:
+def find_problems(servers: Sequence[NewServer]) -> list[str]:
     """Return one line for each problem that must be fixed before a takeover."""
     problems = [f"{each.address}: {each.trouble}" for each in servers if each.trouble]
     if problems:
@@ -81,7 +81,7 @@ def objections(servers: Sequence[NewServer]) -> list[str]:
         problems.append("name at least three new servers: a smaller ensemble cannot survive the loss of one")
     for each in servers:
         report = each.report
-        if each.stage is not SuccessionStage.FOLLOWING:
+        if each.stage is not TakeoverStage.FOLLOWING:
             problems.append(
                 f"{each.address}: a takeover is in progress or done ({report['stage']}); see `takeover status`"
             )

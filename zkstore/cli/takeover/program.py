@@ -12,15 +12,15 @@ import trio
 from zkstore.cli import credentials, parsing, terminal, tls_flags
 from zkstore.cli.parsing import Parser
 from zkstore.cli.takeover import old_machines, plan, shell_lines
-from zkstore.cli.takeover.course import Course, NewServers, Way
+from zkstore.cli.takeover.course import MachineAccess, NewServers, TakeoverDriver
 from zkstore.cli.takeover.old_machines import OldServer
 from zkstore.cli.takeover.plan import NewServer
-from zkstore.cli.takeover.shell_lines import ProcessPlace
+from zkstore.cli.takeover.shell_lines import ProcessLocator
 from zkstore.cli.tls_flags import tls_context
 from zkstore.client import hosts
 from zkstore.errors import ZkStoreError
-from zkstore.takeover.succession import SuccessionStage
-from zkstore.takeover.takeover import Step, SuccessionVerb
+from zkstore.takeover.succession import TakeoverStage
+from zkstore.takeover.takeover import Step, TakeoverVerb
 
 _EPILOG: Final = """\
   plan     check the new servers and, with --run, the old machines; show what start will do. It changes nothing
@@ -79,10 +79,10 @@ def main(arguments: list[str]) -> int:
         )
         return trio.run(actions[options.action], options, servers)
     except (ZkStoreError, OSError) as error:
-        terminal.complain(f"zkstore takeover: {error}")
+        terminal.print_error(f"zkstore takeover: {error}")
         return 1
     except KeyboardInterrupt:
-        terminal.complain("zkstore takeover: interrupted; `zkstore takeover status` shows which ensemble serves")
+        terminal.print_error("zkstore takeover: interrupted; `zkstore takeover status` shows which ensemble serves")
         return 1
 
 
@@ -106,8 +106,8 @@ class _Preflight:
 
 async def _run_preflight(options: argparse.Namespace, servers: NewServers) -> _Preflight:
     """Check the new servers and discover the old ones. Raises ZkStoreError."""
-    new_servers = await plan.ask_all(servers.addresses, servers.tls)
-    _refuse(plan.objections(new_servers) or await servers.problems())
+    new_servers = await plan.fetch_reports(servers.addresses, servers.tls)
+    _refuse(plan.find_problems(new_servers) or await servers.problems())
     old = await plan.old_servers(new_servers, options.auth, servers.tls)
     return _Preflight(new_servers, old, options.hold_ms or plan.hold_ms(new_servers))
 
@@ -121,7 +121,7 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     preflight = await _run_preflight(options, servers)
     place = _place(options)
     if options.run is not None:
-        _refuse(await old_machines.objections(preflight.old, preflight.leader, options.run, place))
+        _refuse(await old_machines.check_all(preflight.old, preflight.leader, options.run, place))
     first = preflight.servers[0].report
     lines = [
         f"{each.address}  in sync with the leader of epoch {each.report['epoch']}, {each.report['digests_compared']}"
@@ -150,30 +150,30 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     lines += ["", "Afterwards, on each old machine:", ""]
     for each in preflight.old:
         there = place.at(each.host, each.server_id)
-        lines.append(f"{each.host}  disable it:  {shell_lines.ways_to_keep_out(there)}")
-        lines.append(f"{' ' * len(each.host)}  way back:    {shell_lines.way_back(there)}")
+        lines.append(f"{each.host}  disable it:  {shell_lines.disable_instructions(there)}")
+        lines.append(f"{' ' * len(each.host)}  way back:    {shell_lines.restart_instructions(there)}")
     lines += [
         "",
         "To return to ZooKeeper after step 3, use `zkstore export --format apache` (`zkstore manual migrate`).",
         f"Before you start, give all clients these addresses: {','.join(map(str, servers.addresses))}",
     ]
-    terminal.say("\n".join(lines))
+    terminal.print_text("\n".join(lines))
     return 0
 
 
 async def _start(options: argparse.Namespace, servers: NewServers) -> int:
     preflight = await _run_preflight(options, servers)
-    driver = Course(
+    driver = TakeoverDriver(
         servers,
         preflight.old,
         preflight.leader,
         epoch=preflight.epoch,
         hold_ms=preflight.hold_ms,
-        say=terminal.say,
+        say=terminal.print_text,
     )
     place = _place(options)
     try:
-        await driver.run(Way(options.run, options.listen), place)
+        await driver.run(MachineAccess(options.run, options.listen), place)
     except old_machines.MachineError as error:
         raise ZkStoreError(f"the takeover has not begun, and the old ensemble goes on: {error}") from None
     if driver.takeover.step is Step.CALLED_OFF:
@@ -184,39 +184,39 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
         )
     if driver.takeover.step is not Step.DONE:
         raise ZkStoreError("an old machine stopped answering; `takeover status` shows which ensemble serves")
-    terminal.say(f"the old servers were suspended for {driver.pause_ms} ms until the last one had ended")
+    terminal.print_text(f"the old servers were suspended for {driver.pause_ms} ms until the last one had ended")
     for each in preflight.old:
         there = place.at(each.host, each.server_id)
-        terminal.say(f"disable the old server on {each.host}: {shell_lines.ways_to_keep_out(there)}")
+        terminal.print_text(f"disable the old server on {each.host}: {shell_lines.disable_instructions(there)}")
     return 0
 
 
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
-    new_servers = await plan.ask_all(servers.addresses, servers.tls)
+    new_servers = await plan.fetch_reports(servers.addresses, servers.tls)
     for each in new_servers:
-        terminal.say(f"{each.address}  {each.trouble or _status_text(each)}")
+        terminal.print_text(f"{each.address}  {each.trouble or _status_text(each)}")
     seen = sorted({address for each in new_servers for address in each.report.get("old_servers", ())})
     for address in seen:
-        terminal.complain(f"AN OLD SERVER RUNS at {address}: end it, and keep it from being started")
-    return 0 if plan.are_well(new_servers) and not seen else 1
+        terminal.print_error(f"AN OLD SERVER RUNS at {address}: end it, and keep it from being started")
+    return 0 if plan.are_healthy(new_servers) and not seen else 1
 
 
 def _status_text(server: NewServer) -> str:
     report = server.report
-    if server.stage is SuccessionStage.SUCCEEDED:
+    if server.stage is TakeoverStage.SUCCEEDED:
         return f"has taken over; the new ensemble is {report['name']}"
-    if server.stage is SuccessionStage.FOLLOWING:
+    if server.stage is TakeoverStage.FOLLOWING:
         leader = f"follows {report['leader']}" if report["epoch"] else "has no leader in the old ensemble"
         return f"{leader}{report['reason'] and '; the last takeover: ' + report['reason']}"
     text = f"is {report['stage']} for the takeover {report['name']}"
-    if server.stage is SuccessionStage.ARMED:
+    if server.stage is TakeoverStage.ARMED:
         text += ", and waits to learn its outcome. If no server serves for long, start the old servers again"
     return text
 
 
 async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
-    new_servers = await plan.ask_all(servers.addresses, servers.tls)
-    done = [each for each in new_servers if each.stage is SuccessionStage.SUCCEEDED]
+    new_servers = await plan.fetch_reports(servers.addresses, servers.tls)
+    done = [each for each in new_servers if each.stage is TakeoverStage.SUCCEEDED]
     if done:
         raise ZkStoreError(
             f"{done[0].address} has taken over, and that cannot be called off. To return to ZooKeeper, see"
@@ -225,18 +225,18 @@ async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
     for number, each in enumerate(new_servers):
         name = each.report.get("name")
         if name:
-            report = await servers.send(number, {"verb": SuccessionVerb.WITHDRAW.value, "name": name})
-            if report.stage is not SuccessionStage.FOLLOWING:
+            report = await servers.send(number, {"verb": TakeoverVerb.WITHDRAW.value, "name": name})
+            if report.stage is not TakeoverStage.FOLLOWING:
                 raise ZkStoreError(f"{each.address}: {report.reason}")
     unreachable = [f"{each.address}: {each.trouble}" for each in new_servers if each.stage is None]
     if unreachable:
         raise ZkStoreError("these servers could not be told to abort; all others were:\n  " + "\n  ".join(unreachable))
-    terminal.say("the new servers follow the old ensemble again. Start any old server that was ended")
+    terminal.print_text("the new servers follow the old ensemble again. Start any old server that was ended")
     return 0
 
 
-def _place(options: argparse.Namespace) -> ProcessPlace:
-    return ProcessPlace(options.pid_file, options.service, options.container)
+def _place(options: argparse.Namespace) -> ProcessLocator:
+    return ProcessLocator(options.pid_file, options.service, options.container)
 
 
 def _parser() -> Parser:

@@ -32,7 +32,7 @@ import shlex
 from typing import Final, NamedTuple
 
 
-class ProcessPlace(NamedTuple):
+class ProcessLocator(NamedTuple):
     """Identifies ZooKeeper's process on the old machines. At most one field is set.
 
     Attributes:
@@ -50,12 +50,12 @@ class ProcessPlace(NamedTuple):
         """Whether ZooKeeper runs under a manager whose automatic restart can be disabled."""
         return self.service is not None or self.container is not None
 
-    def at(self, host: str, server_id: int) -> ProcessPlace:
+    def at(self, host: str, server_id: int) -> ProcessLocator:
         """Return a copy with `{host}` and `{id}` filled in for one server."""
-        return ProcessPlace(*(None if each is None else filled(each, host, server_id) for each in self))
+        return ProcessLocator(*(None if each is None else fill_template(each, host, server_id) for each in self))
 
 
-def filled(text: str, host: str, server_id: int) -> str:
+def fill_template(text: str, host: str, server_id: int) -> str:
     """Replace `{host}` and `{id}` in a user's template."""
     return text.replace("{host}", host).replace("{id}", str(server_id))
 
@@ -112,7 +112,7 @@ done
 """
 
 
-def line(process: ProcessPlace, hold_ms: int) -> str:
+def control_script(process: ProcessLocator, hold_ms: int) -> str:
     """Return the control script, as an argument for `sh -c`."""
     names = ("find_pids", "fence", "open_again", "start_again", "can_fence")
     functions = "; ".join(
@@ -121,7 +121,7 @@ def line(process: ProcessPlace, hold_ms: int) -> str:
     return f"{functions}; hold={hold_ms / 1000:g}{_BODY}"
 
 
-def _function_bodies(process: ProcessPlace) -> tuple[str, str, str, str, str]:
+def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
     """Return the bodies of the shell functions find_pids, fence, open_again, start_again and can_fence.
 
     They list the server's processes, disable its automatic restart, enable that again, make up for a restart that the
@@ -160,7 +160,7 @@ def _function_bodies(process: ProcessPlace) -> tuple[str, str, str, str, str]:
     return _FIND_ZOOKEEPER_PIDS, ":", ":", ":", "echo able"
 
 
-def ways_to_keep_out(process: ProcessPlace) -> str:
+def disable_instructions(process: ProcessLocator) -> str:
     """Return instructions for disabling an old server permanently."""
     if process.service is not None:
         return f"systemctl disable {process.service}; or remove its package"
@@ -169,7 +169,7 @@ def ways_to_keep_out(process: ProcessPlace) -> str:
     return "remove ZooKeeper from the script that starts it, and move its data directory aside"
 
 
-def way_back(process: ProcessPlace) -> str:
+def restart_instructions(process: ProcessLocator) -> str:
     """Return instructions for starting an old server again."""
     if process.service is not None:
         unit = f"{process.service.removesuffix('.service')}.service"

@@ -16,7 +16,7 @@ from zkstore.client import arguments
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_session, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
-from zkstore.client.recipes.steps import Site, Ticket, Vigil, clean_up, seconds_of
+from zkstore.client.recipes.steps import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
 from zkstore.errors import (
     BadVersionError,
     BarrierBrokenError,
@@ -39,7 +39,7 @@ _WAITING, _ENTERED, _DONE, _RELEASED = range(4)
 _log = logging.getLogger(__name__)
 
 
-class Barrier(Site):
+class Barrier(RecipeBase):
     """A barrier that blocks its waiters while its znode exists. `Client.barrier` creates it.
 
         barrier = client.barrier("/migration")
@@ -63,7 +63,7 @@ class Barrier(Site):
         await client.barrier("/migration").set()
         """
 
-        async def write(marker: Ticket) -> None:
+        async def write(marker: CommitMarker) -> None:
             with suppress(NodeExistsError):
                 await marker.commit(lambda transaction: transaction.create(self.path, acl=self._acl))
 
@@ -75,7 +75,7 @@ class Barrier(Site):
         await client.barrier("/migration").lift()
         """
 
-        async def write(marker: Ticket) -> bool:
+        async def write(marker: CommitMarker) -> bool:
             try:
                 await marker.commit(lambda transaction: transaction.delete(self.path))
             except NoNodeError as error:
@@ -97,7 +97,7 @@ class Barrier(Site):
 
         async def is_lifted(ops: Operations) -> bool:
             nonlocal czxid
-            watches = Vigil(ops)
+            watches = WatchGroup(ops)
             try:
                 await retry(ops.sync)
                 while found := await watches.get(self.path):
@@ -118,7 +118,7 @@ class Barrier(Site):
         raise self._timeout(f"the barrier {self.path} was not lifted", limit_s)
 
 
-class DoubleBarrier(Site):
+class DoubleBarrier(RecipeBase):
     """A barrier that `count` members enter together and leave together. `Client.double_barrier` creates it.
 
         async with client.double_barrier("/steps", 3):
@@ -219,7 +219,7 @@ class _RoundMember:
         self._path = barrier.path
         self._count = barrier.count
         self._ops = lease.client
-        self._watches = Vigil(lease.client)
+        self._watches = WatchGroup(lease.client)
         prefix = f"{uuid.uuid4().hex}__of{barrier.count}__"
         self._znode = ProtectedZnode(
             lease.client, lease.session_id, barrier.path, prefix, b"", barrier._acl, cleanup=barrier._cleanup

@@ -21,8 +21,8 @@ import anyio
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.contenders import blocker_of, in_order
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.protected import Lookout, ProtectedZnode, children_or_none, mark_of, retry
-from zkstore.client.recipes.shapes import Place
+from zkstore.client.recipes.protected import OneShotWatch, ProtectedZnode, children_or_empty, mark_of, retry
+from zkstore.client.recipes.shapes import ContenderName
 from zkstore.errors import ConfigError, NoNodeError, SessionLostError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.watches import EventType
@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 class _TurnProof(NamedTuple):
     """The watch and the event, if any, that prove a waiter's turn without another listing."""
 
-    watch: Lookout | None = None
+    watch: OneShotWatch | None = None
     event: EventType | None = None
 
     @property
@@ -50,7 +50,7 @@ class _TurnProof(NamedTuple):
         return self.watch is not None and self.watch.event_type == self.event
 
 
-def _leaves_mark(place: Place, position: int) -> bool:
+def _leaves_mark(place: ContenderName, position: int) -> bool:
     """Return whether it must leave a marker. Positions only fall, so a successor never expects one that is not owed."""
     return place.kind == "exclusive" and position >= _LONG_LINE
 
@@ -87,7 +87,7 @@ class Claim:
         self._znode = ProtectedZnode(lease.client, lease.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
         self._woken = anyio.Event()
-        self._one_shots: dict[str, Lookout] = {}  # by path; the watch on the lock's own path is a children watch
+        self._one_shots: dict[str, OneShotWatch] = {}  # by path; the watch on the lock's own path is a children watch
         self._czxids: dict[str, int] = {}
         self._proof: _TurnProof | None = None
         self._mark: str | None = None
@@ -167,7 +167,7 @@ class Claim:
         """Return True if it is this claim's turn, False if it never will be, and None to wait or list again."""
         names, self._znode.siblings = self._znode.siblings, None
         if names is None:
-            names = await children_or_none(self._ops, self._path)
+            names = await children_or_empty(self._ops, self._path)
         line = await in_order(self._ops, self._path, await self._znode.without_duplicates(names), self._czxids)
         position = next((at for at, place in enumerate(line) if place.znode == self._znode.name), None)
         if position is None:
@@ -184,7 +184,7 @@ class Claim:
         self._proof = await self._watch_blockers(own, ahead, blocker)
         return None
 
-    def _check_same_leases(self, own: Place, first: Place) -> None:
+    def _check_same_leases(self, own: ContenderName, first: ContenderName) -> None:
         """Raise ConfigError if `leases` differs from the first contender's. Until then, we block those behind us."""
         if own.leases != first.leases:
             theirs, ours = (
@@ -203,7 +203,9 @@ class Claim:
             return False
         return True
 
-    async def _watch_blockers(self, own: Place, ahead: list[Place], blocker: Place) -> _TurnProof | None:
+    async def _watch_blockers(
+        self, own: ContenderName, ahead: list[ContenderName], blocker: ContenderName
+    ) -> _TurnProof | None:
         """Watch what must change before our turn can come. Returns None if the contenders must be listed again."""
         target = child_of(self._path, blocker.znode)
         if own.kind == "lease":
@@ -224,7 +226,7 @@ class Claim:
             else _TurnProof(mark, EventType.NODE_CREATED)
         )
 
-    async def _watch_mark(self, path: str | None) -> Lookout | None:
+    async def _watch_mark(self, path: str | None) -> OneShotWatch | None:
         """Watch for the marker at `path` instead of the previous one, which may never be created."""
         former, self._mark = self._mark, path
         if former is not None and former != path and self._is_watched(former):
@@ -233,7 +235,7 @@ class Claim:
         if path is None:
             return None
         if not self._is_watched(path):
-            watch = Lookout(self._wake)
+            watch = OneShotWatch(self._wake)
             await retry(partial(self._ops.exists, path, watch=watch))
             self._one_shots[path] = watch
         return self._one_shots[path]
@@ -255,7 +257,7 @@ class Claim:
         """Watch `path`, or return False if it is gone. `exists` would leak a watch on a name that is never reused."""
         if self._is_watched(path):
             return True
-        watch = Lookout(self._wake)
+        watch = OneShotWatch(self._wake)
         read = self._ops.children if path == self._path else self._ops.get
         try:
             await retry(partial(read, path, watch=watch))

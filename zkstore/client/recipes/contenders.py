@@ -17,8 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from zkstore.client.chroot import child_of
-from zkstore.client.recipes.protected import children_or_none, retry
-from zkstore.client.recipes.shapes import Kind, Place, holder_count, places_of
+from zkstore.client.recipes.protected import children_or_empty, retry
+from zkstore.client.recipes.shapes import ContenderName, Kind, holder_count, parse_contenders
 from zkstore.errors import NoNodeError, NotReadOnlyError
 
 if TYPE_CHECKING:
@@ -57,12 +57,12 @@ def new_prefix(kind: Kind, leases: int, naming: Naming) -> str:
     return guid.hex + {"exclusive": "__lock__", "read": "__rlock__", "lease": f"__lease{leases}__"}[kind]
 
 
-async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dict[str, int]) -> list[Place]:
+async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dict[str, int]) -> list[ContenderName]:
     """Return the contenders among `names`, oldest first. `czxids` caches the czxids that were read, across calls.
 
     At 2^31 a server's counter turns negative or stops. From then on, only the czxids give the order.
     """
-    places = places_of(names)
+    places = parse_contenders(names)
     if len(places) < 2:
         return places
     lowest, highest = places[0].sequence, places[-1].sequence
@@ -74,7 +74,7 @@ async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dic
     return sorted((place for place in places if place.znode in czxids), key=lambda place: czxids[place.znode])
 
 
-def blocker_of(own: Place, ahead: Sequence[Place]) -> Place | None:
+def blocker_of(own: ContenderName, ahead: Sequence[ContenderName]) -> ContenderName | None:
     """Return the nearest contender that blocks `own`, or None if it is the turn of `own`."""
     for place in reversed(ahead):
         if own.kind == "exclusive" or (place.kind, place.leases) != (own.kind, own.leases):
@@ -93,7 +93,7 @@ async def read_contenders(ops: Operations, path: str) -> list[Contender]:
 
     await retry(catch_up)
     found = []
-    for place in places_of(await children_or_none(ops, path)):
+    for place in parse_contenders(await children_or_empty(ops, path)):
         try:
             data, stat = await retry(partial(ops.get, child_of(path, place.znode)))
         except NoNodeError:

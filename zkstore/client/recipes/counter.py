@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 import anyio
 
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.steps import Site, Ticket
+from zkstore.client.recipes.steps import CommitMarker, RecipeBase
 from zkstore.client.transaction import Transaction
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
 
@@ -26,7 +26,7 @@ _add_locks: Final[WeakValueDictionary[tuple[RecipeClient, str], anyio.Lock]] = W
 """Serialises the additions of one client's tasks, since all but one of their concurrent writes would fail."""
 
 
-class Counter(Site):
+class Counter(RecipeBase):
     """A shared integer that many clients add to. `Client.counter` creates it.
 
         number = await client.counter("/invoices/last").add(1)
@@ -61,7 +61,7 @@ class Counter(Site):
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
-        async def with_marker(marker: Ticket) -> int:
+        async def with_marker(marker: CommitMarker) -> int:
             async def swap(data: bytes, version: int) -> None:
                 await marker.commit(partial(Transaction.set, path=self.path, data=data, version=version))
 

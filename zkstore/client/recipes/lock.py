@@ -228,7 +228,7 @@ class Lock:
                 elif held._uncommitted:
                     _log.warning("writes under %s were dropped: call commit() before release()", self.path)
         except Exception as error:
-            if not held.is_lost or not is_sign_of_loss(error) or isinstance(error, LockLostError):
+            if not held.is_lost or not is_loss_error(error) or isinstance(error, LockLostError):
                 raise
             raise held._error() from error
         finally:
@@ -393,7 +393,7 @@ def _current_task() -> Hashable:
     return cast("Hashable", anyio.get_current_task().coro)
 
 
-def is_sign_of_loss(error: Exception) -> bool:
+def is_loss_error(error: Exception) -> bool:
     if isinstance(error, ExceptionGroup):
         return error.split(_LOSS_ERRORS)[1] is None
     return isinstance(error, _LOSS_ERRORS)

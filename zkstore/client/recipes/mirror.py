@@ -19,7 +19,7 @@ import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
 from zkstore.client.recipes import mirror_sources
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Copy, Znode, with_ends
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, mark_last_changes
 from zkstore.errors import (
     ClientError,
     ConnectionLossError,
@@ -80,11 +80,11 @@ class Mirror(Mapping[str, Znode]):
         self.path = path
         self._client = client
         self._session = session
-        self._copy = Copy(path, chroot)
+        self._copy = MirrorCopy(path, chroot)
         self._znodes = self._copy.znodes
-        self._link = mirror_sources.Link(session, chroot, self._copy, self._publish, self._is_held_back)
+        self._link = mirror_sources.MirrorUpdater(session, chroot, self._copy, self._publish, self._is_held_back)
         self._readers: weakref.WeakSet[Changes] = weakref.WeakSet()
-        self._moved = mirror_sources.Bell()
+        self._moved = mirror_sources.Notifier()
         self._syncs = self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
@@ -321,7 +321,9 @@ class Mirror(Mapping[str, Znode]):
         self._lease = self._link.lease
         self._change_count += len(changes)
         if changes and self._readers:
-            size = sum([len(change[2][0] or b"") for change in with_ends(changes)]) + _CHANGE_BYTES * len(changes)
+            size = sum([len(change[2][0] or b"") for change in mark_last_changes(changes)]) + _CHANGE_BYTES * len(
+                changes
+            )
             for reader in self._readers:
                 reader._add(changes, size)
         if self._problem and self._link.is_current:

@@ -81,7 +81,7 @@ def znode_of(image: bytes) -> Znode:
     return _znode((None if image[0] > 0x7F else image[4:at], _stat(STAT.unpack_from(image, at))))
 
 
-def with_ends(changes: list[Change]) -> list[Change]:
+def mark_last_changes(changes: list[Change]) -> list[Change]:
     """Set `is_last` on the last change of each zxid."""
     zxid = None
     for index in range(len(changes) - 1, -1, -1):
@@ -91,7 +91,7 @@ def with_ends(changes: list[Change]) -> list[Change]:
     return changes
 
 
-class Copy:
+class MirrorCopy:
     """The znodes at and below `top`, keyed by the user's paths, parents first.
 
     Attributes:

@@ -18,7 +18,7 @@ import anyio
 import msgpack
 
 from zkstore.client.chroot import Chroot
-from zkstore.client.recipes.mirror_copy import Change, Copy, Znode, parent_of
+from zkstore.client.recipes.mirror_copy import Change, MirrorCopy, Znode, parent_of
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.refusals import error_for
 from zkstore.client.session.frames import PlannedRequest, Reply
@@ -60,7 +60,7 @@ _numbers: Final = count()
 _log = logging.getLogger("zkstore.client.mirror")
 
 
-class Bell:
+class Notifier:
     """Wakes all tasks that wait for something to change."""
 
     def __init__(self) -> None:
@@ -94,7 +94,7 @@ def check(reply: Reply, path: str) -> None:
         raise error_for(reply.code, path)
 
 
-class Link:
+class MirrorUpdater:
     """Updates a mirror's copy, with one source per connection. `publish` gets the changes after each update.
 
     Attributes:
@@ -106,7 +106,7 @@ class Link:
         self,
         session: Session,
         chroot: Chroot,
-        copy: Copy,
+        copy: MirrorCopy,
         publish: Callable[[list[Change]], None],
         is_held: Callable[[], bool],
     ) -> None:
@@ -116,7 +116,7 @@ class Link:
         self.publish = publish
         self.is_held = is_held
         self.top = chroot.to_server(copy.top)
-        self.notifier = Bell()
+        self.notifier = Notifier()
         self.lease: SessionLease | None = None
         self._wanted: tuple[SessionLease | None, int] = None, -1
         self.is_current = False
@@ -149,7 +149,7 @@ class Link:
         if session.connections != connections[0] or not session.state.is_connected or lease.is_over:
             return
         self.lease = lease
-        source = self._source = (_Watching if reply.code else _Stream)(self, connections[0])
+        source = self._source = (_WatchSource if reply.code else _StreamSource)(self, connections[0])
         session.stream_receivers[source.number] = source
         try:
             await source.run()
@@ -167,7 +167,7 @@ class _Source:
         needs_undoing: whether the server may still have a stream or a watch that must be removed.
     """
 
-    def __init__(self, link: Link, connection: int) -> None:
+    def __init__(self, link: MirrorUpdater, connection: int) -> None:
         self.number = next(_numbers) & 0x7FFFFFFF
         self.connection = connection
         self.closed = self.needs_undoing = False
@@ -219,10 +219,10 @@ class _Source:
             await self._link.notifier.wait()
 
 
-class _Stream(_Source):
+class _StreamSource(_Source):
     """Receives changes from a zkstore server (`wire.mirror`), and applies them on arrival, before any later reply."""
 
-    def __init__(self, link: Link, connection: int) -> None:
+    def __init__(self, link: MirrorUpdater, connection: int) -> None:
         super().__init__(link, connection)
         self._entries: list[list[Any]] = []
         self._taken_bytes = 0
@@ -299,14 +299,14 @@ class _Stream(_Source):
             link.notifier.notify()
 
 
-class _Watching(_Source):
+class _WatchSource(_Source):
     """Follows a subtree on any server, by rereading the znodes that watch events name.
 
     An event arrives before any reply that shows its change. So if no event is pending when the last reply of a pass
     arrives, everything that was read is consistent at that zxid.
     """
 
-    def __init__(self, link: Link, connection: int) -> None:
+    def __init__(self, link: MirrorUpdater, connection: int) -> None:
         super().__init__(link, connection)
         self._is_persistent = False
         # The paths to read. True means that their children must be listed, too.

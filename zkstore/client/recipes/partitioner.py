@@ -31,7 +31,7 @@ from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, retry, why_gone
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
-from zkstore.client.recipes.steps import Site, Vigil, clean_up
+from zkstore.client.recipes.steps import RecipeBase, WatchGroup, clean_up
 from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 
@@ -63,7 +63,7 @@ def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int
     return [kept[at] if at in kept else next(takers) for at in range(len(owners))]
 
 
-class Partitioner(Site):
+class Partitioner(RecipeBase):
     """Spreads partitions evenly over all members that call `run`. `Client.partitioner` creates it.
 
         async def consume(partition, held):
@@ -129,7 +129,7 @@ class Partitioner(Site):
             znode = ProtectedZnode(
                 lease.client, lease.session_id, self._members, prefix, self._data, self._acl, home=self.path
             )
-            watches = Vigil(lease.client)
+            watches = WatchGroup(lease.client)
             failure = None
             try:
                 async with anyio.create_task_group() as tasks:
@@ -171,7 +171,7 @@ class Partitioner(Site):
         self,
         lease: SessionLease,
         znode: ProtectedZnode,
-        watches: Vigil,
+        watches: WatchGroup,
         running: dict[str | int, Body],
         start: Callable[[str | int], Body],
     ) -> None:
@@ -215,6 +215,6 @@ class Partitioner(Site):
         return [None] * len(self.partitions)
 
 
-async def _leave(znode: ProtectedZnode, watches: Vigil) -> None:
+async def _leave(znode: ProtectedZnode, watches: WatchGroup) -> None:
     await znode.delete()
     await watches.end()

@@ -14,7 +14,7 @@ import anyio
 
 from zkstore.client.chroot import child_of
 from zkstore.client.parents import make_within
-from zkstore.client.retrying import REFUSED_FOR_NOW
+from zkstore.client.retrying import TRANSIENT_REJECTIONS
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import (
     ClientError,
@@ -69,7 +69,7 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
             return await request()
         except ConnectionLossError:
             pass  # No pause is needed: the next request waits for a connection, and the session paces those.
-        except REFUSED_FOR_NOW:
+        except TRANSIENT_REJECTIONS:
             await anyio.sleep(_PAUSE_S)
 
 
@@ -90,7 +90,7 @@ def why_gone(lease: SessionLease) -> str:
     return "its session ended, or no server answered in time" if lease.is_over else "its znode was deleted"
 
 
-async def children_or_none(ops: Operations, path: str, watch: Lookout | None = None) -> list[str]:
+async def children_or_empty(ops: Operations, path: str, watch: OneShotWatch | None = None) -> list[str]:
     """Return the children's names, or [] if the parent is missing, since a container may vanish at any time."""
     try:
         return await retry(partial(ops.children, path, watch=watch))
@@ -188,7 +188,7 @@ class ProtectedZnode:
                 )
             except ZkStoreError as error:
                 failure = error  # Raised below, because the task group would wrap it.
-                self._lost_a_reply |= isinstance(error, (ConnectionLossError, *REFUSED_FOR_NOW))
+                self._lost_a_reply |= isinstance(error, (ConnectionLossError, *TRANSIENT_REJECTIONS))
                 group.cancel_scope.cancel()
         if failure is not None:
             raise failure
@@ -198,7 +198,7 @@ class ProtectedZnode:
 
     async def _search(self) -> list[str]:
         await self._ops.sync()  # This server may lag behind the one that received the create.
-        return [name for name in await children_or_none(self._ops, self._parent) if name.startswith(self._prefix)]
+        return [name for name in await children_or_empty(self._ops, self._parent) if name.startswith(self._prefix)]
 
     async def without_duplicates(self, names: list[str]) -> list[str]:
         """Delete duplicates from creates that were applied after the search for them. Returns the other `names`."""
@@ -237,7 +237,7 @@ class ProtectedZnode:
         return True
 
 
-class Lookout:
+class OneShotWatch:
     """A one-shot watch that calls `wake`. Once it has fired it is `closed`, and a new one has to be set.
 
     Attributes:

@@ -21,12 +21,12 @@ import anyio
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.lock import is_sign_of_loss
-from zkstore.client.recipes.protected import RecipeClient, children_or_none, in_any_session, retry
+from zkstore.client.recipes.lock import is_loss_error
+from zkstore.client.recipes.protected import RecipeClient, children_or_empty, in_any_session, retry
 from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
-from zkstore.client.recipes.queue_search import Consumer, QueueSite, Search, now_ms
+from zkstore.client.recipes.queue_search import ConsumerState, ItemSearch, QueueBase, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
-from zkstore.client.recipes.steps import Ticket, Vigil, clean_up, delete_if_there, seconds_of
+from zkstore.client.recipes.steps import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,
@@ -131,11 +131,11 @@ class QueueItem(Held):
         return error
 
 
-_consumers: Final[WeakKeyDictionary[RecipeClient, OrderedDict[str, Consumer]]] = WeakKeyDictionary()
+_consumers: Final[WeakKeyDictionary[RecipeClient, OrderedDict[str, ConsumerState]]] = WeakKeyDictionary()
 _CONSUMERS_MAX: Final = 1000
 
 
-class Queue(QueueSite):
+class Queue(QueueBase):
     """A first-in, first-out work queue. `Client.queue` creates it.
 
         queue = client.queue("/jobs", tries_max=3)
@@ -187,7 +187,7 @@ class Queue(QueueSite):
             )
         await self._write_once(self.path, partial(self._append, data, None))
 
-    async def _append(self, data: bytes, instead_of: str | None, marker: Ticket) -> None:
+    async def _append(self, data: bytes, instead_of: str | None, marker: CommitMarker) -> None:
         def fill(transaction: Transaction) -> None:
             if instead_of is not None:
                 transaction.delete(instead_of)
@@ -226,7 +226,7 @@ class Queue(QueueSite):
                     await attempt.finish(item)
         except Exception as error:
             item._fail(error)
-            if not item.is_lost or not is_sign_of_loss(error) or isinstance(error, LockLostError):
+            if not item.is_lost or not is_loss_error(error) or isinstance(error, LockLostError):
                 raise
             raise item._error() from error
         finally:
@@ -238,7 +238,7 @@ class Queue(QueueSite):
 
     async def _wait_for_item(self, limit_s: float) -> tuple[_TakeAttempt, QueueItem]:
         consumers = _consumers.setdefault(self._client, OrderedDict())
-        consumer = consumers[self.path] = consumers.get(self.path) or Consumer()
+        consumer = consumers[self.path] = consumers.get(self.path) or ConsumerState()
         consumers.move_to_end(self.path)
         if len(consumers) > _CONSUMERS_MAX:
             consumers.popitem(last=False)
@@ -283,8 +283,8 @@ class Queue(QueueSite):
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
             # Read these first, so that the item of each error is in the next listing.
-            errors = set(await children_or_none(ops, folders.errors))
-            names, found = oldest_first(await children_or_none(ops, folders.dead), DEAD_ITEM), []
+            errors = set(await children_or_empty(ops, folders.errors))
+            names, found = oldest_first(await children_or_empty(ops, folders.dead), DEAD_ITEM), []
             for name in names:
                 with suppress(NoNodeError):
                     data, stat = await retry(partial(ops.get, child_of(folders.dead, name)))
@@ -293,7 +293,7 @@ class Queue(QueueSite):
             with suppress(NoAuthError):
                 # Somebody has deleted the item, but not its error.
                 for name in oldest_first(errors - names.keys(), DEAD_ITEM):
-                    await delete_if_there(ops, child_of(folders.errors, name))
+                    await delete_if_exists(ops, child_of(folders.errors, name))
             return found
 
         async def read_error(ops: Operations, name: str, czxid: int) -> str:
@@ -315,7 +315,7 @@ class Queue(QueueSite):
             self.path, partial(self._append, _checked(dead).data, child_of(self._folders.dead, dead.id))
         )
         error = child_of(self._folders.errors, dead.id)
-        await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_there, path=error)))
+        await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_exists, path=error)))
 
     async def discard(self, dead: DeadItem) -> None:
         """Delete a dead item, if it is still there.
@@ -323,7 +323,7 @@ class Queue(QueueSite):
         await queue.discard(dead)
         """
         for folder in (self._folders.dead, self._folders.errors):
-            await in_any_session(self._client, partial(delete_if_there, path=child_of(folder, _checked(dead).id)))
+            await in_any_session(self._client, partial(delete_if_exists, path=child_of(folder, _checked(dead).id)))
 
 
 def _checked(dead: object) -> DeadItem:
@@ -348,13 +348,13 @@ def _text_of(failure: BaseException | None) -> str:
 class _TakeAttempt:
     """One `take` within one session: it searches for an item, and later finishes or returns it."""
 
-    def __init__(self, queue: Queue, lease: SessionLease, consumer: Consumer) -> None:
+    def __init__(self, queue: Queue, lease: SessionLease, consumer: ConsumerState) -> None:
         self.lease = lease
         self.is_finished = False
         self._queue = queue
         self._folders = queue._folders
         self._ops = lease.client
-        self._search = Search(queue, lease.client, consumer)
+        self._search = ItemSearch(queue, lease.client, consumer)
         self._item: QueueItem | None = None
         self._body_over = anyio.Event()
 
@@ -372,7 +372,7 @@ class _TakeAttempt:
         await self._search.end()
         with anyio.move_on_after(_WATCH_CLAIM_AFTER_S):
             await self._body_over.wait()
-        watches = Vigil(self._ops)
+        watches = WatchGroup(self._ops)
         while not self._body_over.is_set():
             if await watches.get(item.znode) is not None:
                 await watches.wait()
@@ -392,7 +392,7 @@ class _TakeAttempt:
 
         item.check()
         self._body_over.set()
-        marker, path = Ticket(self._ops, item.znode), child_of(self._folders.items, item.id)
+        marker, path = CommitMarker(self._ops, item.znode), child_of(self._folders.items, item.id)
         item._unanswered_commits += 1
         try:
             await marker.commit(fill)
@@ -445,7 +445,7 @@ class _TakeAttempt:
             else:
                 await self._return(found, 0, is_try=True)
         finally:
-            await delete_if_there(self._ops, child_of(self._folders.claims, found.claim))
+            await delete_if_exists(self._ops, child_of(self._folders.claims, found.claim))
 
     async def _return(self, found: FreeItem, delay_ms: float, *, is_try: bool) -> None:
         """End the claim and return the item to the queue, unless the claim is lost already."""

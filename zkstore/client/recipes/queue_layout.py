@@ -39,7 +39,7 @@ _DELAY: Final = re.compile(rf"(?P<item>item-{NUMBER})\.-?[0-9]+\.(?P<since_ms>[0
 _UNSEEN_SUM: Final = re.compile(r"unseen-[0-9]+\.(?P<count>[0-9]+)")
 
 
-class Folders(NamedTuple):
+class QueuePaths(NamedTuple):
     """The paths of a queue's children."""
 
     items: str
@@ -50,7 +50,7 @@ class Folders(NamedTuple):
     waiting: str
 
     @classmethod
-    def below(cls, path: str) -> Folders:
+    def below(cls, path: str) -> QueuePaths:
         return cls(*(child_of(path, name) for name in cls._fields))
 
 

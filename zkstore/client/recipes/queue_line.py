@@ -13,9 +13,9 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from zkstore.client.chroot import child_of
-from zkstore.client.recipes.protected import children_or_none, retry
+from zkstore.client.recipes.protected import children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
-from zkstore.client.recipes.steps import delete_if_there
+from zkstore.client.recipes.steps import delete_if_exists
 from zkstore.errors import NoNodeError
 from zkstore.model.acl import Acl
 
@@ -78,7 +78,7 @@ class Waiter:
         self._is_in_doubt = False
 
     async def _list_waiters(self) -> list[str]:
-        return list(oldest_first(await children_or_none(self._ops, self._parent), _WAITER))
+        return list(oldest_first(await children_or_empty(self._ops, self._parent), _WAITER))
 
     async def ahead(self) -> list[str] | None:
         """Return the names of the waiters ahead, in order, or None if this waiter was removed."""
@@ -88,11 +88,11 @@ class Waiter:
     async def overtake(self) -> None:
         """Remove all waiters ahead. Each one that is still alive sees its predecessor go, and joins again."""
         for name in reversed(await self.ahead() or []):
-            await delete_if_there(self._ops, child_of(self._parent, name))
+            await delete_if_exists(self._ops, child_of(self._parent, name))
 
     async def leave(self) -> None:
         """Delete this waiter's znode, if it has one."""
         await retry(self._search)
         if self.name:
-            await delete_if_there(self._ops, self.path)
+            await delete_if_exists(self._ops, self.path)
             self.name = ""

@@ -22,11 +22,11 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
-from zkstore.client.recipes.protected import RecipeClient, children_or_none, retry
-from zkstore.client.recipes.queue_layout import Cursor, Folders, FreeItem, item_name, read_delays
+from zkstore.client.recipes.protected import RecipeClient, children_or_empty, retry
+from zkstore.client.recipes.queue_layout import Cursor, FreeItem, QueuePaths, item_name, read_delays
 from zkstore.client.recipes.queue_line import Waiter
-from zkstore.client.recipes.steps import Site, Vigil, delete_if_there
-from zkstore.client.transaction import Transaction, in_parts
+from zkstore.client.recipes.steps import RecipeBase, WatchGroup, delete_if_exists
+from zkstore.client.transaction import Transaction, in_batches
 from zkstore.errors import BadVersionError, NodeExistsError, NoNodeError, RequestError
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
@@ -55,7 +55,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class QueueSite(Site):
+class QueueBase(RecipeBase):
     """The part of `Queue` that a search needs."""
 
     def __init__(self, client: RecipeClient, path: str, tries_max: int | None, acl: tuple[Acl, ...]) -> None:
@@ -63,7 +63,7 @@ class QueueSite(Site):
         if tries_max is not None:
             arguments.check_count("tries_max", tries_max)
         self.tries_max = tries_max
-        self._folders = Folders.below(path)
+        self._folders = QueuePaths.below(path)
 
     def _is_used_up(self, tries: int) -> bool:
         return self.tries_max is not None and tries >= self.tries_max
@@ -73,7 +73,7 @@ class QueueSite(Site):
         return stat.num_children if stat else 0
 
 
-class Consumer:
+class ConsumerState:
     """What one client has learnt about a queue from its last take. All its Queue objects for that path share this.
 
     Attributes:
@@ -89,7 +89,7 @@ class Consumer:
         self.line_length = 1
 
 
-class Search:
+class ItemSearch:
     """One search for an item, within one session.
 
     Attributes:
@@ -97,7 +97,7 @@ class Search:
         cursor: the cursor that this claim stores.
     """
 
-    def __init__(self, queue: QueueSite, ops: Operations, consumer: Consumer) -> None:
+    def __init__(self, queue: QueueBase, ops: Operations, consumer: ConsumerState) -> None:
         self.found: FreeItem | None = None
         self.cursor: Cursor | None = None
         self._queue = queue
@@ -107,7 +107,7 @@ class Search:
         # Identifies our znodes. The session id cannot, since tasks share a session.
         self._token = uuid.uuid4().hex.encode()
         self._waiter = Waiter(ops, self._folders.waiting, self._token, queue._acl)
-        self._watches = Vigil(ops)
+        self._watches = WatchGroup(ops)
         self._is_first = False
         self._direct_check_at_s = math.inf
         self._awaited = ""  # the path of the future item that is being watched
@@ -299,8 +299,8 @@ class Search:
 
     async def _read_delays(self) -> dict[str, int]:
         """Return the remaining time of each delay, and delete the expired ones."""
-        delays, over = read_delays(await children_or_none(self._ops, self._folders.delays), now_ms())
-        for part in in_parts((child_of(self._folders.delays, name) for name in over), len, _DELETES_AT_ONCE):
+        delays, over = read_delays(await children_or_empty(self._ops, self._folders.delays), now_ms())
+        for part in in_batches((child_of(self._folders.delays, name) for name in over), len, _DELETES_AT_ONCE):
             transaction = self._ops.transaction()
             for path in part:
                 transaction.delete(path)
@@ -341,7 +341,7 @@ class Search:
         if found.stat.mzxid > cursor.claims_zxid and found.name in await self._read_delays():
             return None  # It was claimed and has failed since the listing.
         # The last claim may have added a child since the item was read.
-        return found._replace(unseen=await children_or_none(self._ops, self._item_path(found.name)))
+        return found._replace(unseen=await children_or_empty(self._ops, self._item_path(found.name)))
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -419,7 +419,7 @@ class Search:
                 await self.commit(transaction, {dead: folders.dead, note: folders.errors})
             except NodeExistsError as refusal:
                 if refusal.path == note:  # The error znode is left over from an earlier item.
-                    await delete_if_there(self._ops, note)
+                    await delete_if_exists(self._ops, note)
                 else:  # Sequence numbers restart if `items` is deleted.
                     name = f"{found.name}-{random.getrandbits(31):010d}"
                 continue

@@ -25,8 +25,8 @@ from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.mirror_copy import parent_of
-from zkstore.client.recipes.mirror_sources import Bell, while_worth_waiting
-from zkstore.client.recipes.protected import Lookout, RecipeClient, children_or_none, retry
+from zkstore.client.recipes.mirror_sources import Notifier, while_worth_waiting
+from zkstore.client.recipes.protected import OneShotWatch, RecipeClient, children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.errors import (
     BadVersionError,
@@ -128,7 +128,7 @@ class Registration:
         self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
         self._attempt: _Attempt | None = None
         self._lease: SessionLease | None = None  # the session in which the znode was last seen
-        self._watch: tuple[str, Lookout] | None = None
+        self._watch: tuple[str, OneShotWatch] | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
         self._other_owner = 0  # the other session that holds the name
         self._refusal: ZkStoreError | None = None
@@ -136,7 +136,7 @@ class Registration:
         self._is_used = self._is_entered = self._is_wanted = self._is_running = False
         self._is_due = True
         self._is_logged_missing = False  # whether the znode has been logged as missing
-        self._woken, self._moved = Bell(), Bell()
+        self._woken, self._moved = Notifier(), Notifier()
 
     def __repr__(self) -> str:
         return f"<Registration {self._path}{'' if self.is_registered else ' (not registered)'}>"
@@ -365,7 +365,7 @@ class Registration:
         """Read the znode, and watch it."""
         if self._watch is not None and self._watch[0] != self._path:
             await self._stop_watching(lease)
-        watch = Lookout(self._wake) if self._watch is None or self._watch[1].closed else None
+        watch = OneShotWatch(self._wake) if self._watch is None or self._watch[1].closed else None
         try:
             found = await lease.client.get(self._path, watch=watch)
         except NoNodeError:
@@ -413,7 +413,7 @@ class Registration:
         paths = [self._asked]
         if self._is_sequential:
             parent = parent_of(self._asked)
-            paths = [child_of(parent, name) for name in await children_or_none(lease.client, parent)]
+            paths = [child_of(parent, name) for name in await children_or_empty(lease.client, parent)]
             paths = list(oldest_first(paths, re.compile(f"{re.escape(self._asked)}(?P<number>{NUMBER})")))
         for path in reversed(paths):  # newest first
             with suppress(NoNodeError, NoAuthError):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 Kind = Literal["exclusive", "read", "lease"]
 
 
-class Shape(NamedTuple):
+class NamingScheme(NamedTuple):
     """One naming scheme for the znodes of contenders.
 
     Attributes:
@@ -43,25 +43,25 @@ _SEMAPHORE: Final = "semaphore"
 _SERVICE: Final = "service"
 
 _OUR_SCHEMES: Final = (
-    Shape("__lock__", "exclusive", _LOCK_OR_ELECTION, "zkstore or kazoo"),
-    Shape("-lock-", "exclusive", _LOCK_OR_ELECTION, "Curator"),  # InterProcessMutex and LeaderSelector
-    Shape("__rlock__", "read", _READ_WRITE, "zkstore or kazoo"),
-    Shape("__lease[1-9][0-9]{0,99}__", "lease", _SEMAPHORE, "zkstore"),
+    NamingScheme("__lock__", "exclusive", _LOCK_OR_ELECTION, "zkstore or kazoo"),
+    NamingScheme("-lock-", "exclusive", _LOCK_OR_ELECTION, "Curator"),  # InterProcessMutex and LeaderSelector
+    NamingScheme("__rlock__", "read", _READ_WRITE, "zkstore or kazoo"),
+    NamingScheme("__lease[1-9][0-9]{0,99}__", "lease", _SEMAPHORE, "zkstore"),
 )
 _SCHEMES: Final = (
     *_OUR_SCHEMES,
-    Shape("__WRIT__", "exclusive", _READ_WRITE, "Curator"),
-    Shape("__READ__", "read", _READ_WRITE, "Curator"),
-    Shape("-latch-", "exclusive", _ELECTION, "Curator"),
-    Shape("^x--?[0-9]+-", "exclusive", "lock", "ZooKeeper", is_common=True),
-    Shape("^lock-", "exclusive", "lock", "ZooKeeper", is_common=True),
-    Shape("(?:^|-)write-", "exclusive", _READ_WRITE, "ZooKeeper", is_common=True),
-    Shape("(?:^|-)read-", "read", _READ_WRITE, "ZooKeeper", is_common=True),
-    Shape("(?:^|-)n_", "exclusive", _ELECTION, "ZooKeeper", is_common=True),
+    NamingScheme("__WRIT__", "exclusive", _READ_WRITE, "Curator"),
+    NamingScheme("__READ__", "read", _READ_WRITE, "Curator"),
+    NamingScheme("-latch-", "exclusive", _ELECTION, "Curator"),
+    NamingScheme("^x--?[0-9]+-", "exclusive", "lock", "ZooKeeper", is_common=True),
+    NamingScheme("^lock-", "exclusive", "lock", "ZooKeeper", is_common=True),
+    NamingScheme("(?:^|-)write-", "exclusive", _READ_WRITE, "ZooKeeper", is_common=True),
+    NamingScheme("(?:^|-)read-", "read", _READ_WRITE, "ZooKeeper", is_common=True),
+    NamingScheme("(?:^|-)n_", "exclusive", _ELECTION, "ZooKeeper", is_common=True),
 )
 
 
-class Pool(NamedTuple):
+class SemaphoreLayout(NamedTuple):
     """The layout of a semaphore that keeps its leases below one znode, and its waiters at a lock in another.
 
     `leases` and `waiters` are suffixes of the semaphore's path. `lease` is a regular expression for a lease's name.
@@ -74,8 +74,8 @@ class Pool(NamedTuple):
 
 
 _SEMAPHORE_LAYOUTS: Final = (
-    Pool("", r"[0-9a-f]{32}", "-__lock__", "kazoo"),
-    Pool("/leases", f".*lease-{NUMBER}", "/locks", "Curator"),
+    SemaphoreLayout("", r"[0-9a-f]{32}", "-__lock__", "kazoo"),
+    SemaphoreLayout("/leases", f".*lease-{NUMBER}", "/locks", "Curator"),
 )
 
 _SEQUENCE: Final = rf"(?={NUMBER}\Z)"
@@ -88,7 +88,7 @@ DATA_BYTES_MAX: Final = 64 << 10
 _NAME_BYTES_MAX: Final = 200
 
 
-def _pattern(shapes: Sequence[Shape]) -> str:
+def _pattern(shapes: Sequence[NamingScheme]) -> str:
     """Return a regular expression for all `shapes`. The number of the matching group identifies the scheme."""
     return f"(?:{'|'.join(f'{shape.mark}()' for shape in shapes)}){_SEQUENCE}"
 
@@ -96,21 +96,21 @@ def _pattern(shapes: Sequence[Shape]) -> str:
 # --- the contenders of a lock ---------------------------------------------------------------------
 
 
-class Place(NamedTuple):
+class ContenderName(NamedTuple):
     """The parsed name of a contender's znode. `leases` is 0 unless it belongs to a zkstore semaphore."""
 
     znode: str
     kind: Kind
     leases: int
     sequence: int
-    shape: Shape
+    shape: NamingScheme
 
 
 _OUR_PATTERN: Final = _pattern(_OUR_SCHEMES)
 _ANY_PATTERN: Final = _pattern(_SCHEMES)
 
 
-def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Place]:
+def parse_contenders(names: Iterable[str], *, of_any_client: bool = False) -> list[ContenderName]:
     """Return the contenders among `names`, by sequence number. By default, only those that our locks respect."""
     search = re.compile(_ANY_PATTERN if of_any_client else _OUR_PATTERN).search
     places = []
@@ -118,11 +118,11 @@ def places_of(names: Iterable[str], *, of_any_client: bool = False) -> list[Plac
         if (match := search(name)) and match.lastindex:
             shape = _SCHEMES[match.lastindex - 1]
             leases = int(match[0].strip("_").removeprefix("lease")) if shape.kind == "lease" else 0
-            places.append(Place(name, shape.kind, leases, int(name[match.end() :]), shape))
+            places.append(ContenderName(name, shape.kind, leases, int(name[match.end() :]), shape))
     return sorted(places, key=lambda place: place.sequence)
 
 
-def holder_count(line: Sequence[Place]) -> int:
+def holder_count(line: Sequence[ContenderName]) -> int:
     """Return how many contenders at the head of `line` hold the lock."""
     for count, place in enumerate(line):
         first = line[0]
@@ -173,7 +173,7 @@ class Participant(NamedTuple):
         return " ".join(words)[:_NAME_BYTES_MAX]
 
 
-class Use(NamedTuple):
+class DetectedRecipe(NamedTuple):
     """The recipe that a znode is used for. `leases` is a semaphore's size, or 0 if its znodes do not show it."""
 
     path: str
@@ -198,17 +198,17 @@ def _owners_of(path: str) -> list[str]:
     return [*(owner for end in ends if (owner := path.removesuffix(end)) and not owner.endswith("/")), path]
 
 
-def may_take_part(path: str, data: bytes) -> bool:
+def may_be_participant(path: str, data: bytes) -> bool:
     """A cheap filter for searches. False means that the znode is not a contender, a lease or an instance."""
     return b'"host"' in data or b'"address"' in data or re.search(_LAST_NAME, path[-33:]) is not None
 
 
-def look_at(path: str, source: VisibleZnodes) -> Use | None:
+def detect(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
     """Return what a znode is used for right now, or None if it has no contenders and no instances."""
-    return lock_at(path, source) or service_at(path, source)
+    return detect_lock(path, source) or detect_service(path, source)
 
 
-def lock_at(path: str, source: VisibleZnodes) -> Use | None:
+def detect_lock(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
     """Return the lock, election or semaphore at `path`, or the semaphore that `path` is part of."""
     for owner in _owners_of(path):
         for pool in _SEMAPHORE_LAYOUTS:
@@ -226,7 +226,7 @@ def lock_at(path: str, source: VisibleZnodes) -> Use | None:
         each._replace(state=holds if number < holders else "waits", mode=modes.get(place.kind, ""))
         for number, (place, each) in enumerate(line)
     ]
-    return Use(path, shape.recipe, shape.style, participants, places[0].leases)
+    return DetectedRecipe(path, shape.recipe, shape.style, participants, places[0].leases)
 
 
 def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -> Participant:
@@ -234,11 +234,11 @@ def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -
     return Participant(path, state, "", (data or b"")[:_NAME_BYTES_MAX].decode("utf-8", "replace"), stat)
 
 
-def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[Place, Participant]]:
+def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[ContenderName, Participant]]:
     names = source.names(path) or ()
-    if not places_of([*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]], of_any_client=True):
+    if not parse_contenders([*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]], of_any_client=True):
         return []  # Checking a sample avoids matching a million unrelated names.
-    places = {child_of(path, place.znode): place for place in places_of(names, of_any_client=True)}
+    places = {child_of(path, place.znode): place for place in parse_contenders(names, of_any_client=True)}
     znodes = source.read(list(places))
     line = [(place, _contender(each, "waits", znodes[each])) for each, place in places.items() if each in znodes]
     if not any(not place.shape.is_common or _is_ephemeral(each.stat) for place, each in line):
@@ -256,7 +256,7 @@ def _czxid(participant: Participant) -> int:
     return participant.stat.czxid if participant.stat else 0
 
 
-def _semaphore_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
+def _semaphore_at(path: str, pool: SemaphoreLayout, source: VisibleZnodes) -> DetectedRecipe | None:
     if source.names(path + pool.waiters) is None:
         return None
     names = filter(re.compile(pool.lease).fullmatch, source.names(path + pool.leases) or ())
@@ -275,7 +275,7 @@ def _semaphore_at(path: str, pool: Pool, source: VisibleZnodes) -> Use | None:
         newest, first = holders[-1].stat, waiters[0].stat
         if newest and first and newest.ephemeral_owner == first.ephemeral_owner and newest.czxid > first.czxid:
             waiters[0] = holders.pop()._replace(state="waits")
-    return Use(path, _SEMAPHORE, pool.style, holders + waiters, leases)
+    return DetectedRecipe(path, _SEMAPHORE, pool.style, holders + waiters, leases)
 
 
 def _probes_of(path: str, names: Sequence[str]) -> list[str]:
@@ -284,14 +284,14 @@ def _probes_of(path: str, names: Sequence[str]) -> list[str]:
     return [child_of(path, name) for name in dict.fromkeys([*typical[:_PROBES], *names[:_PROBES], *names[-_PROBES:]])]
 
 
-def service_at(path: str, source: VisibleZnodes) -> Use | None:
+def detect_service(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
     """Return the service whose instances are the children of `path`, if they are instances."""
     names = source.names(path) or ()
     if not _instances(_probes_of(path, names), source):
         return None
     found = _instances([child_of(path, name) for name in names], source)
     styles = sorted({each.instance.format for each in found if each.instance})
-    return Use(path, _SERVICE, ", ".join(styles), found) if found else None
+    return DetectedRecipe(path, _SERVICE, ", ".join(styles), found) if found else None
 
 
 def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]:

@@ -15,7 +15,7 @@ import anyio
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.parents import make_parents, make_within
-from zkstore.client.recipes.protected import Lookout, RecipeClient, retry
+from zkstore.client.recipes.protected import OneShotWatch, RecipeClient, retry
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     ConnectionLossError,
@@ -42,7 +42,7 @@ _undeletable: Final[WeakKeyDictionary[Operations, dict[str, str]]] = WeakKeyDict
 """Commit markers that a session may not delete, by parent. They are reused, or each rejected write would leak one."""
 
 
-class Site:
+class RecipeBase:
     """The base class of a recipe at one path."""
 
     def __init__(self, client: RecipeClient, path: str, acl: tuple[Acl, ...]) -> None:
@@ -66,12 +66,12 @@ class Site:
         else:
             await retry(partial(make_within, ops, self.path, path, self._acl))
 
-    async def _write_once(self, parent: str, write: Callable[[Ticket], Awaitable[T]]) -> T:
+    async def _write_once(self, parent: str, write: Callable[[CommitMarker], Awaitable[T]]) -> T:
         """Call `write` with a commit marker below `parent`. Retry in the next session if it certainly wrote nothing."""
         while True:
             ops = (await self._client.session_lease(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
-            marker = Ticket(ops, path)
+            marker = CommitMarker(ops, path)
             try:
                 while not await marker.create(self._acl):
                     await self._ensure(marker.ops, parent)
@@ -95,7 +95,7 @@ class Site:
                     await clean_up(self._client, partial(marker.discard, parent))
 
 
-class Ticket:
+class CommitMarker:
     """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed."""
 
     def __init__(self, ops: Operations, path: str) -> None:
@@ -118,7 +118,7 @@ class Ticket:
 
     async def discard(self, parent: str) -> None:
         try:
-            await delete_if_there(self.ops, self.path)
+            await delete_if_exists(self.ops, self.path)
         except NoAuthError:
             if not self._version:
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
@@ -159,13 +159,13 @@ class Ticket:
             )
 
 
-class Vigil:
+class WatchGroup:
     """A group of one-shot watches: reads set them, and `wait` returns when any fires or the session ends."""
 
     def __init__(self, ops: Operations) -> None:
         self._ops = ops
         self._woken = anyio.Event()
-        self._one_shots: dict[tuple[str, WatchKind], Lookout] = {}
+        self._one_shots: dict[tuple[str, WatchKind], OneShotWatch] = {}
         self._is_reading = False
 
     def wake(self) -> None:
@@ -195,7 +195,7 @@ class Vigil:
     async def _read(self, read: Callable[..., Awaitable[T]], path: str, kind: WatchKind) -> T | None:
         watch = self._one_shots.get((path, kind))
         if watch is None or watch.closed:
-            watch = self._one_shots[path, kind] = Lookout(self.wake)
+            watch = self._one_shots[path, kind] = OneShotWatch(self.wake)
         self._is_reading = True
         try:
             found = await retry(partial(read, path, watch=watch))
@@ -244,7 +244,7 @@ async def clean_up(client: RecipeClient, function: Callable[[], Awaitable[object
             await done.wait()
 
 
-async def delete_if_there(ops: Operations, path: str) -> None:
+async def delete_if_exists(ops: Operations, path: str) -> None:
     """Delete a znode unless it is gone. This retries, so its name must never be reused."""
     with suppress(NoNodeError):
         await retry(partial(ops.delete, path))

@@ -35,7 +35,7 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl, Identity
-from zkstore.model.paths import number_of, text_of
+from zkstore.model.paths import sequence_number_of, text_of
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat, children_created
 
@@ -67,7 +67,7 @@ def fits(plan: Plan, bytes_max: int) -> bool:
     return sum(map(_bytes_of, plan.steps)) <= bytes_max
 
 
-def demand_room(plan: Plan, bytes_max: int) -> None:
+def check_request_sizes(plan: Plan, bytes_max: int) -> None:
     """Raise RequestTooLargeError if a single write exceeds the server's request limit, `bytes_max`."""
     for step in plan.steps:
         size = _SINGLE_REQUEST_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
@@ -77,14 +77,14 @@ def demand_room(plan: Plan, bytes_max: int) -> None:
             raise RequestTooLargeError(step.path, size, bytes_max)
 
 
-def is_at_once(plan: Plan, bytes_max: int) -> bool:
+def is_atomic(plan: Plan, bytes_max: int) -> bool:
     """Return whether the plan can be applied atomically. A transaction cannot change an ACL."""
     return len(plan.steps) <= 1 or (
         fits(plan, bytes_max) and all(step.verb is not StepVerb.SET_ACL for step in plan.steps)
     )
 
 
-async def compared(client: Client, changes: Sequence[RecordChange], advice: str) -> list[RecordChange]:
+async def verify_unchanged(client: Client, changes: Sequence[RecordChange], advice: str) -> list[RecordChange]:
     """Return the changes with `now` read from the server, where it is unchanged or as an earlier run left it.
 
     Raises ChangedSinceError if another client has changed a znode.
@@ -101,7 +101,9 @@ async def compared(client: Client, changes: Sequence[RecordChange], advice: str)
             if current is None or then is None:
                 is_expected = current is then or (current is not None and now is not None and _is_opened(current, now))
             else:
-                is_expected = planner.is_begun(current, then) or (now is not None and _is_opened(current, now, then))
+                is_expected = planner.is_partly_restored(current, then) or (
+                    now is not None and _is_opened(current, now, then)
+                )
             if is_expected:
                 return change._replace(now=current)
         raise ChangedSinceError(
@@ -110,7 +112,7 @@ async def compared(client: Client, changes: Sequence[RecordChange], advice: str)
 
     by_path = {change.path.decode(): change for change in changes}
     await client.sync()
-    return [change async for _, change in pipelining.answers(list(by_path), compare)]
+    return [change async for _, change in pipelining.pipelined(list(by_path), compare)]
 
 
 def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
@@ -132,7 +134,7 @@ def _is_opened(current: bytes, now: bytes, then: bytes | None = None) -> bool:
     return stat.czxid == old.czxid and has_data and planner.own_acl(current) == planner.own_acl(now)
 
 
-async def carry_out(
+async def execute(
     client: Client,
     plan: Plan,
     progress: Progress = lambda _: None,
@@ -177,7 +179,7 @@ class _Run:
                 needs[step.path] |= acls.WRITE
             if step.counter:
                 self._counters[step.path] = step.counter
-            if step.verb is StepVerb.CREATE and (number := number_of(step.path.encode())) is not None:
+            if step.verb is StepVerb.CREATE and (number := sequence_number_of(step.path.encode())) is not None:
                 self._by_name[parent] = max(number + 1, self._by_name.get(parent, 0))
         for path in self._counters.keys() | self._by_name.keys():
             needs[path] |= acls.CREATE | acls.DELETE
@@ -221,7 +223,7 @@ class _Run:
     async def advance(self, advance_max: int) -> list[str]:
         behind: dict[str, int] = {}
         failures: dict[str, str] = {}
-        async for path, stat in pipelining.answers(list(self._counters | self._by_name), self._stat):
+        async for path, stat in pipelining.pipelined(list(self._counters | self._by_name), self._stat):
             if stat is None:
                 continue
             counter = children_created(stat.cversion, stat.num_children)
@@ -260,7 +262,9 @@ class _Run:
         ]
 
     async def close(self) -> None:
-        async for _ in pipelining.answers(list(self._closing), lambda path: self._set_acl(path, *self._closing[path])):
+        async for _ in pipelining.pipelined(
+            list(self._closing), lambda path: self._set_acl(path, *self._closing[path])
+        ):
             self._made += 1
 
     async def give_up(self, error: Exception) -> None:

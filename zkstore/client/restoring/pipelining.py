@@ -15,7 +15,7 @@ T = TypeVar("T")
 _IN_FLIGHT_MAX: Final = 64
 
 
-async def answers(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
+async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
     """Yield each path, in order, with the result of `ask`. Raises the error of the first path that fails."""
     for first in range(0, len(paths), _IN_FLIGHT_MAX):
         part = paths[first : first + _IN_FLIGHT_MAX]
@@ -40,7 +40,7 @@ async def subtree(
     level = [top]
     while level:
         below: list[str] = []
-        async with aclosing(answers(level, ask)) as answered:
+        async with aclosing(pipelined(level, ask)) as answered:
             async for path, answer in answered:
                 if answer is not None:
                     value, names = answer

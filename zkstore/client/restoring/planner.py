@@ -122,7 +122,7 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> tuple[list[RecordCha
     return [each for each in kept if each.then is not None or each.path not in held], count
 
 
-def demand_childless(changes: Iterable[RecordChange]) -> None:
+def check_childless(changes: Iterable[RecordChange]) -> None:
     """Raise StorageError if a znode that is to be deleted would still have a child."""
     deleted = [(path, now) for path, now, then in changes if now is not None and then is None]
     leaving = Counter(parent_of(path) for path, _ in deleted)
@@ -134,7 +134,7 @@ def demand_childless(changes: Iterable[RecordChange]) -> None:
             )
 
 
-def is_begun(now: bytes, then: bytes) -> bool:
+def is_partly_restored(now: bytes, then: bytes) -> bool:
     """Return whether an interrupted run may have left `now`: the data is right, and the ACL is right or still open."""
     return records_.data_of(now) == records_.data_of(then) and own_acl(now) == own_acl(then) and not is_ephemeral(now)
 

@@ -11,16 +11,16 @@ from zkstore.errors import NodeExistsError, NoNodeError, UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.acl import Identity
-from zkstore.model.paths import ROOT, is_zookeepers
+from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.record import acl_of
 
 
-def placed(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> tuple[dict[bytes, bytes], int]:
+def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> tuple[dict[bytes, bytes], int]:
     """Relocate the subtree at `top` to `target`, without /zookeeper and ephemerals. Also count the ephemerals."""
     by_path: dict[bytes, bytes] = {}
     ephemerals = 0
     for path, each in znodes:
-        if is_zookeepers(path):
+        if is_reserved(path):
             continue
         if is_ephemeral(each):
             ephemerals += 1
@@ -60,7 +60,7 @@ def read(client: Client, top: str, *, with_zookeepers: bool = False) -> AsyncGen
             pass
         return None
 
-    return pipelining.subtree(top, read_one, lambda path: with_zookeepers or not is_zookeepers(path.encode()))
+    return pipelining.subtree(top, read_one, lambda path: with_zookeepers or not is_reserved(path.encode()))
 
 
 async def record(client: Client, path: str) -> bytes | None:

@@ -13,10 +13,10 @@ import anyio
 
 from zkstore.client import loops
 from zkstore.client.hosts import Address
-from zkstore.client.session.frames import ReceivedFrames
+from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 if TYPE_CHECKING:
     import ssl
@@ -25,7 +25,7 @@ StreamDialler = Callable[[Address], Awaitable[Any]]
 """Opens a trio or anyio byte stream to a server, or raises OSError."""
 
 
-HUNG_UP: Final = "the server closed the connection"
+CLOSED_BY_SERVER: Final = "the server closed the connection"
 
 _NEXT_ADDRESS_AFTER_S: Final = 0.5
 _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
@@ -86,15 +86,15 @@ def takes_ip(dial: StreamDialler) -> bool:
     return dial is dial_tcp or isinstance(dial, _TlsDialler)
 
 
-def is_number(host: str) -> bool:
+def is_ip_address(host: str) -> bool:
     """Return whether `host` is an IP address, which needs no look-up."""
     return ":" in host or _IPV4.fullmatch(host) is not None
 
 
 async def look_up(address: Address) -> list[str]:
     """Resolve a host to its sorted IP addresses. Raises OSError."""
-    if is_number(address.host):
-        return [numbered(address.host)]
+    if is_ip_address(address.host):
+        return [with_numeric_zone(address.host)]
     try:
         return sorted(set(await loops.current().addresses_of(address.host, address.port)))
     except UnicodeError as error:  # Treat an invalid name, such as `a..b`, as unknown: other servers may work.
@@ -127,7 +127,7 @@ class ServerConnection:
             anyio.ClosedResourceError,
             *loops.current().broken,
         )
-        self._received = ReceivedFrames()
+        self._received = FrameBuffer()
         self.is_within_frame = False  # A send is in progress, or was interrupted.
 
     async def send(self, data: bytes) -> None:
@@ -148,7 +148,7 @@ class ServerConnection:
         except self._broken as error:
             raise ConnectionLossError(f"the connection broke: {_reason(error)}") from error
         if not data:
-            raise ConnectionLossError(HUNG_UP)
+            raise ConnectionLossError(CLOSED_BY_SERVER)
         return data
 
     async def receive(self) -> list[bytes]:
@@ -165,10 +165,10 @@ class ServerConnection:
 def _reason(error: Exception) -> str:
     from zkstore.client.session import tls_trouble  # This imports ssl, which most clients never need.
 
-    return tls_trouble.of(error) or str(error.__cause__ or error) or type(error).__name__
+    return tls_trouble.explain(error) or str(error.__cause__ or error) or type(error).__name__
 
 
-def dial_within(adopt: Callable[[socket.socket], None]) -> StreamDialler:
+def dial_in_process(adopt: Callable[[socket.socket], None]) -> StreamDialler:
     """Return a `dial` function for a server in this process. `adopt` gives the server its end of a socket pair."""
 
     async def dial(_: Address) -> Any:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
 """The probe: a write that changes nothing."""
 
-OF_NO_SESSION: Final = (SessionExpiredError.code, SessionMovedError.code)
+NO_SESSION_CODES: Final = (SessionExpiredError.code, SessionMovedError.code)
 """A reply with any other code shows that the server had the session."""
 
 _REPLY_HEAD_BYTES: Final = 16
@@ -117,7 +117,7 @@ class Deadline:
         self._update()
 
 
-class Lifetime:
+class SessionLifetime:
     """One server-side session, from its first handshake to its end. A client that renews its session has several."""
 
     def __init__(self, session_id: int, deadline: Deadline, now: Callable[[], float]) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from zkstore.errors import AuthFailedError, ConnectionLossError, ProtocolError
-from zkstore.limits import FIRST_ANSWER_BYTES_MAX, FRAME_BYTES_MAX
+from zkstore.limits import CONNECT_RESPONSE_BYTES_MAX, FRAME_BYTES_MAX
 from zkstore.model.integers import unpack_int32
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -44,7 +44,7 @@ class Heartbeat(NamedTuple):
         return f"the server was silent for {self.silence_s_max:.1f} s"
 
 
-def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
+def connection_loss_error(frame: bytes, lost: str) -> ConnectionLossError:
     """Return the error for a request that was in flight when its connection was lost.
 
     A server closes the connection on an oversized request without a reply, so the client has to supply that reason.
@@ -55,7 +55,7 @@ def loss_of(frame: bytes, lost: str) -> ConnectionLossError:
     return ConnectionLossError(lost)
 
 
-def refused_identity() -> AuthFailedError:
+def auth_rejected_error() -> AuthFailedError:
     """Return the error for a rejected auth packet. A wrong digest password does not cause such a rejection."""
     return AuthFailedError(
         reason="the server does not support this authentication scheme; the usual schemes are digest and sasl"
@@ -80,7 +80,7 @@ class PlannedRequest(NamedTuple):
     on_reply: Callable[[int], None] | None = None
 
 
-class Carrier(Protocol):
+class RequestSender(Protocol):
     """The interface through which operations send requests on a session."""
 
     @property
@@ -108,12 +108,12 @@ class FrameConnection(Protocol):
         """Wait for bytes, and return the payloads of the frames that they complete, which may be none."""
 
 
-class ReceivedFrames:
+class FrameBuffer:
     """Buffers received bytes, and splits them into frames."""
 
     def __init__(self) -> None:
         self._received = bytearray()
-        self._length_max = FIRST_ANSWER_BYTES_MAX
+        self._length_max = CONNECT_RESPONSE_BYTES_MAX
 
     def add(self, data: bytes | bytearray) -> list[bytes]:
         """Return the payloads of the frames that `data` completes. Raises ProtocolError for an invalid length."""

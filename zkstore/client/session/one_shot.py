@@ -21,12 +21,12 @@ from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import (
     CLOSE_S_MAX,
     PING,
+    FrameBuffer,
     Heartbeat,
     PlannedRequest,
-    ReceivedFrames,
     Reply,
-    loss_of,
-    refused_identity,
+    auth_rejected_error,
+    connection_loss_error,
     shake_hands,
 )
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, ProtocolError
@@ -35,9 +35,9 @@ from zkstore.wire import jute
 from zkstore.wire.jute import Reader
 from zkstore.wire.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, Opcode
 from zkstore.wire.records import AuthPacket, ConnectRequest, ReplyHeader, RequestHeader
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
-AT_ONCE_S_MAX: Final = 1.0
+OPEN_S_MAX: Final = 1.0
 """If opening takes longer, the caller falls back to `connect`, which shows the user what is being tried."""
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ class SocketConnection:
 
     def __init__(self, stream: socket.socket) -> None:
         self.stream = stream
-        self._received = ReceivedFrames()
+        self._received = FrameBuffer()
 
     async def send(self, data: bytes) -> None:
         """Send one or more complete frames."""
@@ -139,7 +139,7 @@ class OneShotSession:
             self._end = error
             raise
         except (ConnectionLossError, ProtocolError) as error:
-            self._end = loss_of(max(frames, key=len), f"lost the connection to {self._server}: {error}")
+            self._end = connection_loss_error(max(frames, key=len), f"lost the connection to {self._server}: {error}")
             raise self._end from error
         return replies
 
@@ -154,7 +154,7 @@ class OneShotSession:
             answer = Reader(self._frames.pop(0))
             header = ReplyHeader.decode(answer)
             if header.xid == XID_AUTH and header.code == AuthFailedError.code:
-                raise refused_identity()
+                raise auth_rejected_error()
             if header.xid == XID_AUTH and self._identities_sent:
                 self._identities_sent -= 1
             elif header.xid == xid:
@@ -189,7 +189,7 @@ def open_session(
 
     `read_only` accepts a server without a quorum, but only as a last resort, because its data may be stale.
     """
-    budget_s = min(AT_ONCE_S_MAX, timeout_ms / 1000)
+    budget_s = min(OPEN_S_MAX, timeout_ms / 1000)
     servers = _look_up(addresses, budget_s / 2)
     random.shuffle(servers)
     for accepts_read_only, (address, place) in product((False, True) if read_only else (False,), servers):
@@ -218,7 +218,7 @@ def _look_up(addresses: Sequence[Address], timeout_s: float) -> list[tuple[Addre
 
     def look_up(address: Address) -> None:
         with suppress(OSError, UnicodeError):
-            infos = socket.getaddrinfo(numbered(address.host), address.port, type=socket.SOCK_STREAM)
+            infos = socket.getaddrinfo(with_numeric_zone(address.host), address.port, type=socket.SOCK_STREAM)
             found.extend([(address, (family, place)) for family, _, _, _, place in infos])
 
     # Use threads, because getaddrinfo has no timeout.

@@ -18,8 +18,8 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.hosts import Address
 from zkstore.client.session.connection import ServerConnection, StreamDialler
-from zkstore.client.session.deadline import MARGIN, OF_NO_SESSION, PROBE, PROBE_BODY, Lifetime, is_committed
-from zkstore.client.session.frames import ReceivedFrames
+from zkstore.client.session.deadline import MARGIN, NO_SESSION_CODES, PROBE, PROBE_BODY, SessionLifetime, is_committed
+from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.wire import jute
@@ -37,7 +37,7 @@ class PingThread:
     """The relay thread of one connection. It keeps `life` alive, once the session has set that attribute."""
 
     def __init__(self) -> None:
-        self.life: Lifetime | None = None
+        self.life: SessionLifetime | None = None
         self.error: Exception | None = None
         self._sent_s = 0.0
         self._asked: tuple[float, bytes] | None = None
@@ -70,7 +70,7 @@ class PingThread:
     async def _take_requests(
         self, session: ServerConnection, requests: loops.Mailbox[bytes], on_end: Callable[[], None]
     ) -> None:
-        received = ReceivedFrames()
+        received = FrameBuffer()
         with suppress(ConnectionLossError, ProtocolError):
             while True:
                 # Relay only whole frames, so that this thread's own requests never land inside one.
@@ -123,7 +123,7 @@ class PingThread:
         # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
         (code,) = unpack_int32(frame, 12)
         # Do not extend the deadline at the last moment: the other thread may just have seen it pass.
-        if code not in OF_NO_SESSION and self.life.time_left_s > deadline.timeout_s * MARGIN:
+        if code not in NO_SESSION_CODES and self.life.time_left_s > deadline.timeout_s * MARGIN:
             deadline.on_reply(sent_s, now_s)
             if request is _WRITE and code == 0 and is_committed(frame):
                 deadline.on_commit(sent_s, now_s)

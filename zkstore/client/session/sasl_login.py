@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
-from zkstore.client.session.frames import Carrier, FrameConnection
+from zkstore.client.session.frames import FrameConnection, RequestSender
 from zkstore.errors import AuthFailedError, TicketError
 from zkstore.wire import jute
 from zkstore.wire.jute import Reader
@@ -67,15 +67,15 @@ async def _log_in_gssapi(server: str, ask: Ask) -> None:
         return answer
 
     try:
-        context = await _run_in_thread(lambda: gssapi.InitiatingContext(gssapi.own_tickets(), server))
+        context = await _run_in_thread(lambda: gssapi.InitiatingContext(gssapi.default_credential(), server))
         token = await _run_in_thread(lambda: context.step(b""))
         while not context.is_complete:
             answer = await asked(token)
             token = await _run_in_thread(partial(context.step, answer))
         offered = context.unwrap(await asked(token))
-        if not offered or not offered[0] & gssapi.UNGUARDED[0]:
+        if not offered or not offered[0] & gssapi.NO_SECURITY_LAYER[0]:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
-        await ask(context.wrap(gssapi.UNGUARDED))
+        await ask(context.wrap(gssapi.NO_SECURITY_LAYER))
     except gssapi.GssError as error:
         raise TicketError(f"no log-in by Kerberos at {server}: {error}") from None
 
@@ -121,7 +121,7 @@ async def log_in_first(
     return other_frames
 
 
-async def log_in_by(carrier: Carrier, credential: bytes | None) -> None:
+async def log_in_by(carrier: RequestSender, credential: bytes | None) -> None:
     """Authenticate on an established session, by ordinary requests."""
 
     async def ask(token: bytes) -> bytes | None:

@@ -66,7 +66,7 @@ class ServerList:
     ) -> None:
         self._dial, self._rng, self._loop, self._spawn = dial, rng, loop, spawn
         self._names = [
-            _Name(address, is_looked_up=connection.takes_ip(dial) and not connection.is_number(address.host))
+            _Name(address, is_looked_up=connection.takes_ip(dial) and not connection.is_ip_address(address.host))
             for address in dict.fromkeys(addresses)
         ]
         rng.shuffle(self._names)

@@ -34,11 +34,11 @@ from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import ServerConnection, StreamDialler
 from zkstore.client.session.deadline import (
     MARGIN,
-    OF_NO_SESSION,
+    NO_SESSION_CODES,
     PROBE,
     PROBE_BODY,
     Deadline,
-    Lifetime,
+    SessionLifetime,
     is_committed,
     log,
 )
@@ -48,8 +48,8 @@ from zkstore.client.session.frames import (
     Heartbeat,
     PlannedRequest,
     Reply,
-    loss_of,
-    refused_identity,
+    auth_rejected_error,
+    connection_loss_error,
     shake_hands,
 )
 from zkstore.client.session.outages import OutageLog
@@ -127,7 +127,7 @@ _NEVER_ALONE: Final = frozenset({Opcode.REMOVE_WATCHES})
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
 
 
-class Follower(Protocol):
+class StreamReceiver(Protocol):
     """Receives a mirror's stream on the current connection."""
 
     def take(self, zxid: int, frame: bytes) -> None:
@@ -166,7 +166,7 @@ class _Call:
         self.done = done
         self.on_reply = on_reply
         self.connection: int | None = None  # if set, the only connection on which it may be sent
-        self.life: Lifetime | None = None  # if set, the only session in which it may be sent
+        self.life: SessionLifetime | None = None  # if set, the only session in which it may be sent
         self.failure: _Failure | None = None
         self.since_s = _LONG_AGO_S  # when it was queued, if there was no connection then
 
@@ -210,8 +210,8 @@ class Session:
         self.last_zxid = 0
         self.watches = watches
         self.connections = 0  # the number of connections established so far
-        self.stream_receivers: dict[int, Follower] = {}  # by stream number
-        self.life: Lifetime | None = None
+        self.stream_receivers: dict[int, StreamReceiver] = {}  # by stream number
+        self.life: SessionLifetime | None = None
         self.is_started = False
         # If False, opening does not wait for a connection, and requests wait only for a limited time.
         self.waits = waits
@@ -344,7 +344,7 @@ class Session:
         on_reply: Callable[[int], None] | None = None,
         *,
         connection: int | None = None,
-        life: Lifetime | None = None,
+        life: SessionLifetime | None = None,
     ) -> Reply:
         """Send a request and wait for its reply. Without a connection, wait for one first.
 
@@ -364,7 +364,7 @@ class Session:
         return call.reply
 
     async def request_all(
-        self, requests: Sequence[PlannedRequest], *, connection: int | None = None, life: Lifetime | None = None
+        self, requests: Sequence[PlannedRequest], *, connection: int | None = None, life: SessionLifetime | None = None
     ) -> list[Reply]:
         calls = [self._enqueue(opcode, body, on_reply, life) for opcode, body, on_reply in requests]
         for call in calls:
@@ -381,7 +381,7 @@ class Session:
         return [call.reply for call in calls]
 
     def _enqueue(
-        self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None, life: Lifetime | None
+        self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None, life: SessionLifetime | None
     ) -> _Call:
         if self._ended is not None:
             raise self._ended()
@@ -410,7 +410,7 @@ class Session:
         sender, self._sender = self._sender, None
         release(sender)
 
-    async def wait_for_session(self, *, is_patient: bool = True) -> Lifetime:
+    async def wait_for_session(self, *, is_patient: bool = True) -> SessionLifetime:
         """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
         if self._ended is None:
             self.check_caller()
@@ -431,7 +431,7 @@ class Session:
         """Whether no request is queued or in flight."""
         return not self._waiting and not self._sent
 
-    async def probe(self, life: Lifetime) -> None:
+    async def probe(self, life: SessionLifetime) -> None:
         """Send a write that changes nothing, to confirm the session with the leader."""
         await self.request(Opcode.MULTI, PROBE_BODY, life=life)
 
@@ -776,7 +776,7 @@ class Session:
             self._give_up(SessionState.AUTH_FAILED, partial(copy, error))
         except (OSError, ConnectionLossError, ProtocolError) as error:
             reason = connection_.plain_reason((relay and relay.error) or error)
-            if reason == connection_.HUNG_UP:
+            if reason == connection_.CLOSED_BY_SERVER:
                 reason += "; it may have no quorum, be behind, expect TLS or be full"
         finally:
             self._connection_scope = None
@@ -845,7 +845,7 @@ class Session:
         if life is not None and life.failure is None and life.session_id == self.session_id:
             life.deadline.on_handshake(sent_s, timeout_s)
         else:
-            self.life = Lifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
+            self.life = SessionLifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
             if life is not None:  # It is still alive only if a read-only server granted it.
                 life.end(partial(SessionLostError, f"session {hex_text(life.session_id)} was a read-only server's"))
         self._log.connected(
@@ -876,7 +876,7 @@ class Session:
             raise
         finally:
             lost = f"lost the connection to {server}: {self._loss_reason}"
-            self._fail_sent(lambda call: partial(loss_of, call.frame, lost))
+            self._fail_sent(lambda call: partial(connection_loss_error, call.frame, lost))
             self._note_no_server()
             if self.state.is_connected:
                 if not self._is_moving and not self._is_closing and not is_loop_ending:
@@ -980,7 +980,7 @@ class Session:
                 if zxid > 0:
                     self.last_zxid = zxid
                 call = sent.popleft()
-                if code not in OF_NO_SESSION:
+                if code not in NO_SESSION_CODES:
                     answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
                     written_s = call.sent_s
@@ -1015,7 +1015,7 @@ class Session:
         elif not self._sent_identities:
             raise ProtocolError("a reply to an auth packet that was not sent")
         elif code == _AUTH_FAILED:
-            self._give_up(SessionState.AUTH_FAILED, refused_identity)
+            self._give_up(SessionState.AUTH_FAILED, auth_rejected_error)
         else:
             self._sent_identities.pop(0).answer(code, body)
 

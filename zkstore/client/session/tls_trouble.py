@@ -44,7 +44,7 @@ _REASONS: Final = {
 """Messages by OpenSSL's reason name. Most of these are alerts from the server."""
 
 
-def of(error: BaseException) -> str | None:
+def explain(error: BaseException) -> str | None:
     """Return a message for the TLS problem in an error or its causes, or None if there is none."""
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
 from typing import Final, Generic, Self, TypeVar
 
-from zkstore.client.threads.loop import CLEAN_UP_S_MAX, LoopJob, LoopThread, Reference
+from zkstore.client.threads.loop import CLEAN_UP_S_MAX, KeepAlive, LoopJob, LoopThread
 from zkstore.client.threads.waiting import (
     Mutex,
-    ThreadBell,
+    ThreadNotifier,
     call_back,
     check_callback,
     deadline_in,
@@ -76,11 +76,11 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self.closed = False
         self._callback = callback
         self._events: deque[WatchEvent] = deque()
-        self._arrival = ThreadBell()
+        self._arrival = ThreadNotifier()
         self._end: ClientError | None = None
         self._calling = Mutex()
         self._loop: LoopThread | None = None
-        self._reference: Reference | None = None
+        self._reference: KeepAlive | None = None
 
     @staticmethod
     def bind(watch: object, loop: LoopThread) -> None:
@@ -89,7 +89,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         # The parent's thread may have been in the callback at the fork.
         if watch._loop is not None and watch._loop.is_inherited:
-            watch._events, watch._arrival, watch._calling = deque(), ThreadBell(), Mutex()
+            watch._events, watch._arrival, watch._calling = deque(), ThreadNotifier(), Mutex()
         watch._loop, watch._reference = loop, loop.reference()
         loop.watches.add(watch)
 

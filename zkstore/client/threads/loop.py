@@ -96,7 +96,7 @@ class LoopJob(Generic[T]):
         return self._value
 
 
-class Reference:
+class KeepAlive:
     """A token held by everything that may still need a client. The client closes when it is garbage-collected."""
 
 
@@ -125,7 +125,7 @@ class LoopThread:
         self._is_ended = False
         self._gone = ThreadLatch()
         self._root: OpenBlock[Any] | None = None
-        self._reference: Callable[[], Reference | None] = lambda: None
+        self._reference: Callable[[], KeepAlive | None] = lambda: None
 
     @property
     def is_inherited(self) -> bool:
@@ -140,9 +140,9 @@ class LoopThread:
     def is_closing(self) -> bool:
         return self._root is not None and self._root.is_leaving
 
-    def reference(self) -> Reference:
+    def reference(self) -> KeepAlive:
         if (reference := self._reference()) is None:
-            reference = Reference()
+            reference = KeepAlive()
             self._reference = weakref.ref(reference, lambda _: self.soon(self._close_dropped))
         return reference
 
@@ -348,7 +348,7 @@ class OpenBlock(Generic[T]):
         self.loop.start(self._job)
 
     def enter(self, deadline: float | None) -> T:
-        """Wait until the block is entered. If this raises, the caller must call `give_up`."""
+        """Wait until the block is entered. If this raises, the caller must call `release_overdue`."""
         self.begin()
         if not self.settled.wait(deadline):
             raise TimeoutError("the time limit passed while waiting")

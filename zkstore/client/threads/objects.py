@@ -41,7 +41,7 @@ from zkstore.client.recipes.queue import Queue, QueueItem
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.recipes.service_formats import Instance
 from zkstore.client.recipes.setting import LiveSetting
-from zkstore.client.retrying import MAY_PASS, TRIES_MAX, Retries
+from zkstore.client.retrying import TRANSIENT_ERRORS, TRIES_MAX, Retries
 from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
@@ -50,15 +50,15 @@ from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
 from zkstore.client.threads.twins import (
     BlockingWrapper,
     ContextWrapper,
+    Forwarded,
     LiveWrapper,
     OpenableWrapper,
-    Shown,
-    asks,
-    chains,
-    gives,
-    like,
-    waits,
-    yields,
+    blocking_method,
+    chaining_method,
+    documented_as,
+    factory_method,
+    iterator_method,
+    plain_method,
 )
 from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
 from zkstore.client.transaction import Transaction
@@ -83,13 +83,13 @@ class BlockingTransaction(BlockingWrapper[Transaction]):
 
     _survives_fork = False  # Recreating it after a fork would lose its pending writes.
 
-    __len__ = asks(Transaction.__len__)
-    create = chains(Transaction.create)
-    set = chains(Transaction.set)
-    delete = chains(Transaction.delete)
-    check = chains(Transaction.check)
-    commit = waits(Transaction.commit)
-    results = Shown[list[str | Stat | None]]()
+    __len__ = plain_method(Transaction.__len__)
+    create = chaining_method(Transaction.create)
+    set = chaining_method(Transaction.set)
+    delete = chaining_method(Transaction.delete)
+    check = chaining_method(Transaction.check)
+    commit = blocking_method(Transaction.commit)
+    results = Forwarded[list[str | Stat | None]]()
 
     def __enter__(self) -> Self:
         self._loop.run_sync(self._inner._enter_block)
@@ -105,13 +105,13 @@ class BlockingTransaction(BlockingWrapper[Transaction]):
 class BlockingHistory(BlockingWrapper[History]):
     """A `History` for threads: `client.history.get_at("/config", client.history.resolve("2h ago"))`."""
 
-    facts = waits(History.facts)
-    resolve = waits(History.resolve)
-    get_at = waits(History.get_at)
-    children_at = waits(History.children_at)
-    events = yields(History.events)
-    slices = yields(History.slices)
-    segments = waits(History.segments)
+    facts = blocking_method(History.facts)
+    resolve = blocking_method(History.resolve)
+    get_at = blocking_method(History.get_at)
+    children_at = blocking_method(History.children_at)
+    events = iterator_method(History.events)
+    slices = iterator_method(History.slices)
+    segments = blocking_method(History.segments)
 
 
 class BlockingHeld(BlockingWrapper[Held]):
@@ -129,11 +129,11 @@ class BlockingHeld(BlockingWrapper[Held]):
         super().__init__(loop, inner)
         self._over = over
 
-    path = Shown[str]()
-    znode = Shown[str]()
-    fence = Shown[int]()
-    waiting = waits(Held.waiting)
-    transaction = gives(Held.transaction, BlockingTransaction)
+    path = Forwarded[str]()
+    znode = Forwarded[str]()
+    fence = Forwarded[int]()
+    waiting = blocking_method(Held.waiting)
+    transaction = factory_method(Held.transaction, BlockingTransaction)
 
     def _forward_target(self) -> Held:
         return self._object
@@ -193,10 +193,10 @@ class BlockingLock(ContextWrapper[Lock]):
     If the lock was lost meanwhile, the end of the block raises LockLostError, unless the body raised another error.
     """
 
-    path = Shown[str]()
-    name = Shown[str]()
-    timeout_ms = Shown[float | None]()
-    contenders = waits(Lock.contenders)
+    path = Forwarded[str]()
+    name = Forwarded[str]()
+    timeout_ms = Forwarded[float | None]()
+    contenders = blocking_method(Lock.contenders)
 
     def __enter__(self) -> BlockingHeld:
         return self._enter(self._inner.held_by(_current_owner()), self._held)
@@ -231,7 +231,7 @@ class BlockingLock(ContextWrapper[Lock]):
                 raise
             return None
 
-    @like(Lock.release)
+    @documented_as(Lock.release)
     def release(self) -> None:
         if not self._entries:
             raise self._object._not_acquired()
@@ -271,13 +271,13 @@ def _current_owner() -> object:
 class BlockingSemaphore(BlockingLock):
     """A `Semaphore` for threads: `with client.semaphore("/limits/downloads", 3): download(url)`."""
 
-    leases = Shown[int]()
+    leases = Forwarded[int]()
 
 
 class BlockingElection(BlockingLock):
     """An `Election` for threads: `with client.election("/leaders/nightly") as held: run_nightly_jobs(held)`."""
 
-    leader = waits(Election.leader)
+    leader = blocking_method(Election.leader)
 
     def run(self, function: Callable[[BlockingHeld], T]) -> T:
         """Call `function(held)` in this thread each time you become the leader. Returns its result if you still lead.
@@ -303,13 +303,13 @@ class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
         services.changes().on_each(print)
     """
 
-    path = Shown[str]()
-    zxid = Shown[int]()
-    is_behind = Shown[bool]()
-    is_exact = Shown[bool]()
-    is_of_one_moment = Shown[bool]()
-    changes = yields(Mirror.changes)
-    sync = waits(Mirror.sync)
+    path = Forwarded[str]()
+    zxid = Forwarded[int]()
+    is_behind = Forwarded[bool]()
+    is_exact = Forwarded[bool]()
+    is_of_one_moment = Forwarded[bool]()
+    changes = iterator_method(Mirror.changes)
+    sync = blocking_method(Mirror.sync)
 
     def __init__(self, loop: LoopThread, inner: Mirror) -> None:
         super().__init__(loop, inner)
@@ -341,7 +341,7 @@ class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
     def __iter__(self) -> Iterator[str]:
         return iter(self._read(list))
 
-    @like(Mirror.snapshot)
+    @documented_as(Mirror.snapshot)
     def snapshot(self) -> dict[str, Znode]:
         return self._read(dict)
 
@@ -358,28 +358,28 @@ class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
 class BlockingRegistration(OpenableWrapper[Registration]):
     """A `Registration` for threads: `with client.register("/workers/w1", b"idle") as me: me.update(b"busy")`."""
 
-    path = Shown[str]()
-    data = Shown[bytes]()
-    is_registered = Shown[bool]()
-    update = waits(Registration.update)
+    path = Forwarded[str]()
+    data = Forwarded[bytes]()
+    is_registered = Forwarded[bool]()
+    update = blocking_method(Registration.update)
 
 
 class BlockingAnnouncement(OpenableWrapper[Announcement]):
     """An `Announcement` for threads: `with client.announce("/services/api", "10.0.0.7", 8080): serve()`."""
 
-    path = Shown[str]()
-    instance = Shown[Instance]()
-    is_registered = Shown[bool]()
-    update = waits(Announcement.update)
+    path = Forwarded[str]()
+    instance = Forwarded[Instance]()
+    is_registered = Forwarded[bool]()
+    update = blocking_method(Announcement.update)
 
 
 class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
     """A group or a service for threads. It may change between two look-ups, but `items()` is consistent."""
 
-    path = Shown[str]()
-    is_behind = Shown[bool]()
-    sync = waits(Members.sync)
-    wait_for = waits(Members.wait_for)
+    path = Forwarded[str]()
+    is_behind = Forwarded[bool]()
+    sync = blocking_method(Members.sync)
+    wait_for = blocking_method(Members.wait_for)
 
     def __init__(self, loop: LoopThread, inner: Members[T]) -> None:
         super().__init__(loop, inner)
@@ -416,7 +416,7 @@ class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
     def items(self) -> ItemsView[str, T]:
         return self._now().items()
 
-    @like(Members.changes, "BlockingIterator")
+    @documented_as(Members.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[MemberChange[T]]:
         return self._feed(lambda: self._inner.changes())
 
@@ -424,7 +424,7 @@ class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
 class BlockingGroup(BlockingMembers[bytes]):
     """A `Group` for threads: `with client.group("/workers") as workers, workers.join(): workers.wait_for(3)`."""
 
-    join = gives(Group.join, BlockingRegistration)
+    join = factory_method(Group.join, BlockingRegistration)
 
 
 class BlockingLiveService(BlockingMembers[Instance]):
@@ -443,10 +443,10 @@ class BlockingLiveSetting(LiveWrapper[LiveSetting[T]]):
         limit.update(lambda old: old + 1)
     """
 
-    path = Shown[str]()
-    error = Shown[InvalidSettingError | None]()
-    is_behind = Shown[bool]()
-    sync = waits(LiveSetting.sync)
+    path = Forwarded[str]()
+    error = Forwarded[InvalidSettingError | None]()
+    is_behind = Forwarded[bool]()
+    sync = blocking_method(LiveSetting.sync)
 
     def __init__(self, loop: LoopThread, inner: LiveSetting[T]) -> None:
         super().__init__(loop, inner)
@@ -462,11 +462,11 @@ class BlockingLiveSetting(LiveWrapper[LiveSetting[T]]):
             return self._fallback
         return self._content() if self._block is not None else self._loop_thread.run_sync(lambda: self._object.value)
 
-    @like(LiveSetting.changes, "BlockingIterator")
+    @documented_as(LiveSetting.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[T]:
         return self._feed(lambda: self._inner.changes())
 
-    @like(LiveSetting.set)
+    @documented_as(LiveSetting.set)
     def set(self, value: T) -> None:
         self._call(lambda: self._inner.set(value))
 
@@ -482,10 +482,10 @@ class BlockingLiveSetting(LiveWrapper[LiveSetting[T]]):
 class BlockingQueueItem(BlockingHeld):
     """A `QueueItem` for threads. The thread keeps running if its claim is lost, but cannot finish the item."""
 
-    id = Shown[str]()
-    data = Shown[bytes]()
-    tries = Shown[int]()
-    requeue = asks(QueueItem.requeue)
+    id = Forwarded[str]()
+    data = Forwarded[bytes]()
+    tries = Forwarded[int]()
+    requeue = plain_method(QueueItem.requeue)
 
 
 class _BlockingTake(ContextWrapper[AbstractAsyncContextManager[QueueItem]]):
@@ -499,43 +499,43 @@ class _BlockingTake(ContextWrapper[AbstractAsyncContextManager[QueueItem]]):
 class BlockingQueue(BlockingWrapper[Queue]):
     """A `Queue` for threads: `with client.queue("/jobs").take() as item: work(item.data)`."""
 
-    path = Shown[str]()
-    tries_max = Shown[int | None]()
-    retry_delay_ms = Shown[float]()
-    retry_delay_ms_max = Shown[float]()
-    put = waits(Queue.put)
-    take = gives(Queue.take, _BlockingTake)
-    size = waits(Queue.size)
-    dead = waits(Queue.dead)
-    put_back = waits(Queue.put_back)
-    discard = waits(Queue.discard)
+    path = Forwarded[str]()
+    tries_max = Forwarded[int | None]()
+    retry_delay_ms = Forwarded[float]()
+    retry_delay_ms_max = Forwarded[float]()
+    put = blocking_method(Queue.put)
+    take = factory_method(Queue.take, _BlockingTake)
+    size = blocking_method(Queue.size)
+    dead = blocking_method(Queue.dead)
+    put_back = blocking_method(Queue.put_back)
+    discard = blocking_method(Queue.discard)
 
 
 class BlockingCounter(BlockingWrapper[Counter]):
     """A `Counter` for threads: `number = client.counter("/invoices/last").add(1)`."""
 
-    path = Shown[str]()
-    get = waits(Counter.get)
-    add = waits(Counter.add)
+    path = Forwarded[str]()
+    get = blocking_method(Counter.get)
+    add = blocking_method(Counter.add)
 
 
 class BlockingBarrier(BlockingWrapper[Barrier]):
     """A `Barrier` for threads: `client.barrier("/migration").wait()`."""
 
-    path = Shown[str]()
-    set = waits(Barrier.set)
-    lift = waits(Barrier.lift)
-    wait = waits(Barrier.wait)
+    path = Forwarded[str]()
+    set = blocking_method(Barrier.set)
+    lift = blocking_method(Barrier.lift)
+    wait = blocking_method(Barrier.wait)
 
 
 class BlockingDoubleBarrier(BlockingWrapper[DoubleBarrier]):
     """A `DoubleBarrier` for threads: `with client.double_barrier("/steps", 3): compute_my_part()`."""
 
-    path = Shown[str]()
-    count = Shown[int]()
-    enter = waits(DoubleBarrier.enter)
-    leave = waits(DoubleBarrier.leave)
-    abandon = waits(DoubleBarrier.abandon)
+    path = Forwarded[str]()
+    count = Forwarded[int]()
+    enter = blocking_method(DoubleBarrier.enter)
+    leave = blocking_method(DoubleBarrier.leave)
+    abandon = blocking_method(DoubleBarrier.abandon)
 
     def __enter__(self) -> None:
         self.enter()
@@ -551,9 +551,9 @@ class BlockingDoubleBarrier(BlockingWrapper[DoubleBarrier]):
 class BlockingPartitioner(BlockingWrapper[Partitioner]):
     """A `Partitioner` for threads: `client.partitioner("/shards", 16).run(consume)`."""
 
-    path = Shown[str]()
-    name = Shown[str]()
-    partitions = Shown[tuple[str | int, ...]]()
+    path = Forwarded[str]()
+    name = Forwarded[str]()
+    partitions = Forwarded[tuple[str | int, ...]]()
 
     def run(self, function: Callable[[Any, BlockingHeld], object]) -> NoReturn:
         """Be a member, and call `function(partition, held)` in a separate thread for each partition that you hold.
@@ -648,68 +648,68 @@ class BlockingClient(BlockingWrapper[Client]):
 
     time_limit = staticmethod(time_limit)
 
-    @like(Client.retry)
+    @documented_as(Client.retry)
     def retry(self, function: Callable[[*Ts], T], /, *args: *Ts, tries_max: int | None = TRIES_MAX) -> T:
         retries = Retries(function, tries_max)
         check_callback(function)
         while True:
             try:
                 return function(*args)
-            except MAY_PASS as error:
+            except TRANSIENT_ERRORS as error:
                 pause_s = retries.pause_s(error, has_client_ended=self._inner._session.has_ended)
             # Sleep in the loop, so that a time limit or `close` interrupts it.
             self._call(partial(anyio.sleep, pause_s))
 
-    state = Shown[SessionState]()
-    acl = Shown[tuple[Acl, ...]]()
-    session_id = Shown[int]()
-    timeout_ms = Shown[int]()
-    server = Shown[Address | None]()
-    failure = Shown[str]()
-    connections = Shown[int]()
-    time_left_s = Shown[float]()
-    states = yields(Client.states)
+    state = Forwarded[SessionState]()
+    acl = Forwarded[tuple[Acl, ...]]()
+    session_id = Forwarded[int]()
+    timeout_ms = Forwarded[int]()
+    server = Forwarded[Address | None]()
+    failure = Forwarded[str]()
+    connections = Forwarded[int]()
+    time_left_s = Forwarded[float]()
+    states = iterator_method(Client.states)
 
-    create = waits(Client.create)
-    create_with_stat = waits(Client.create_with_stat)
-    ensure_path = waits(Client.ensure_path)
-    set = waits(Client.set)
-    delete = waits(Client.delete)
-    set_acl = waits(Client.set_acl)
-    transaction = gives(Client.transaction, BlockingTransaction)
-    get = waits(Client.get)
-    exists = waits(Client.exists)
-    children = waits(Client.children)
-    children_of = waits(Client.children_of)
-    children_and_stat = waits(Client.children_and_stat)
-    get_acl = waits(Client.get_acl)
-    get_config = waits(Client.get_config)
-    reconfigure = waits(Client.reconfigure)
-    ephemerals = waits(Client.ephemerals)
-    descendant_count = waits(Client.descendant_count)
-    sync = waits(Client.sync)
-    add_auth = waits(Client.add_auth)
-    who_am_i = waits(Client.who_am_i)
-    remove_watches = waits(Client.remove_watches)
-    _add_watch = waits(Client.add_watch)
+    create = blocking_method(Client.create)
+    create_with_stat = blocking_method(Client.create_with_stat)
+    ensure_path = blocking_method(Client.ensure_path)
+    set = blocking_method(Client.set)
+    delete = blocking_method(Client.delete)
+    set_acl = blocking_method(Client.set_acl)
+    transaction = factory_method(Client.transaction, BlockingTransaction)
+    get = blocking_method(Client.get)
+    exists = blocking_method(Client.exists)
+    children = blocking_method(Client.children)
+    children_of = blocking_method(Client.children_of)
+    children_and_stat = blocking_method(Client.children_and_stat)
+    get_acl = blocking_method(Client.get_acl)
+    get_config = blocking_method(Client.get_config)
+    reconfigure = blocking_method(Client.reconfigure)
+    ephemerals = blocking_method(Client.ephemerals)
+    descendant_count = blocking_method(Client.descendant_count)
+    sync = blocking_method(Client.sync)
+    add_auth = blocking_method(Client.add_auth)
+    who_am_i = blocking_method(Client.who_am_i)
+    remove_watches = blocking_method(Client.remove_watches)
+    _add_watch = blocking_method(Client.add_watch)
 
-    lock = gives(Client.lock, BlockingLock)
-    read_lock = gives(Client.read_lock, BlockingLock)
-    write_lock = gives(Client.write_lock, BlockingLock)
-    semaphore = gives(Client.semaphore, BlockingSemaphore)
-    election = gives(Client.election, BlockingElection)
-    queue = gives(Client.queue, BlockingQueue)
-    counter = gives(Client.counter, BlockingCounter)
-    barrier = gives(Client.barrier, BlockingBarrier)
-    double_barrier = gives(Client.double_barrier, BlockingDoubleBarrier)
-    partitioner = gives(Client.partitioner, BlockingPartitioner)
-    mirror = gives(Client.mirror, BlockingMirror)
-    register = gives(Client.register, BlockingRegistration)
-    group = gives(Client.group, BlockingGroup)
-    announce = gives(Client.announce, BlockingAnnouncement)
-    discover = gives(Client.discover, BlockingLiveService)
+    lock = factory_method(Client.lock, BlockingLock)
+    read_lock = factory_method(Client.read_lock, BlockingLock)
+    write_lock = factory_method(Client.write_lock, BlockingLock)
+    semaphore = factory_method(Client.semaphore, BlockingSemaphore)
+    election = factory_method(Client.election, BlockingElection)
+    queue = factory_method(Client.queue, BlockingQueue)
+    counter = factory_method(Client.counter, BlockingCounter)
+    barrier = factory_method(Client.barrier, BlockingBarrier)
+    double_barrier = factory_method(Client.double_barrier, BlockingDoubleBarrier)
+    partitioner = factory_method(Client.partitioner, BlockingPartitioner)
+    mirror = factory_method(Client.mirror, BlockingMirror)
+    register = factory_method(Client.register, BlockingRegistration)
+    group = factory_method(Client.group, BlockingGroup)
+    announce = factory_method(Client.announce, BlockingAnnouncement)
+    discover = factory_method(Client.discover, BlockingLiveService)
 
-    @like(Client.setting, "BlockingLiveSetting")
+    @documented_as(Client.setting, "BlockingLiveSetting")
     def setting(
         self,
         path: str,

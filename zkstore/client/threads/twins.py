@@ -309,7 +309,7 @@ class LiveWrapper(OpenableWrapper[A]):
         return not block.is_entered
 
 
-class Shown(Generic[T]):
+class Forwarded(Generic[T]):
     """Forwards to the async object's attribute of the same name. A property must be safe to read from any thread."""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -331,7 +331,7 @@ class Shown(Generic[T]):
         raise AttributeError(f"{self._name} cannot be set")
 
 
-def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+def blocking_method(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
     """Wrap an async method, so that the calling thread blocks until it has the result."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -339,38 +339,38 @@ def waits(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Conca
             BlockingWatch.bind(kwargs["watch"], self._loop)
         return self._call(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
 
-    return like(method)(call)
+    return documented_as(method)(call)
 
 
-def asks(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+def plain_method(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
     """Wrap a synchronous method whose result needs no wrapper."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._loop.run_sync(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
 
-    return like(method)(call)
+    return documented_as(method)(call)
 
 
-def gives(method: Callable[Concatenate[Any, P], Any], wrapper: type[W]) -> Callable[Concatenate[Any, P], W]:
+def factory_method(method: Callable[Concatenate[Any, P], Any], wrapper: type[W]) -> Callable[Concatenate[Any, P], W]:
     """Wrap a synchronous method whose result needs a wrapper too."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
         return self._wrap(wrapper, _bound(self, method, args, kwargs))
 
-    return like(method, wrapper.__name__)(call)
+    return documented_as(method, wrapper.__name__)(call)
 
 
-def chains(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
+def chaining_method(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
     """Wrap a synchronous method that returns `self`."""
 
     def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
         self._loop.run_sync(_bound(self, method, args, kwargs))
         return self
 
-    return like(method, "Self")(call)
+    return documented_as(method, "Self")(call)
 
 
-def yields(
+def iterator_method(
     method: Callable[Concatenate[Any, P], AsyncIterable[T]],
 ) -> Callable[Concatenate[Any, P], BlockingIterator[T]]:
     """Wrap a method that returns an async iterator."""
@@ -378,14 +378,14 @@ def yields(
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> BlockingIterator[T]:
         return self._feed(_bound(self, method, args, kwargs))
 
-    return like(method, BlockingIterator.__name__)(call)
+    return documented_as(method, BlockingIterator.__name__)(call)
 
 
 def _bound(wrapper: BlockingWrapper[Any], method: Callable[..., Any], args: Any, kwargs: Any) -> Callable[[], Any]:
     return lambda: getattr(wrapper._inner, method.__name__)(*args, **kwargs)
 
 
-def like(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
+def documented_as(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
     """Return a decorator that copies the name, signature and docstring of `method`, reworded for threads."""
 
     def describe(function: Any) -> Any:

@@ -100,7 +100,7 @@ class ThreadLatch:
             self._greenlets.remove(wake)
 
 
-class ThreadBell:
+class ThreadNotifier:
     """Wakes all threads that wait for a change. A waiter reads `next`, checks its condition, and then waits for it."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class Mutex:
 
     def __init__(self) -> None:
         self._lock = _native_lock()
-        self._released = ThreadBell()
+        self._released = ThreadNotifier()
 
     def try_acquire(self) -> bool:
         return self._lock.acquire(blocking=False)

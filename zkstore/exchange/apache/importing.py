@@ -10,15 +10,15 @@ from zkstore.errors import StorageError
 from zkstore.exchange.apache import layout, recovery
 from zkstore.exchange.apache.layout import ApacheFiles
 from zkstore.exchange.apache.recovery import Recovery
-from zkstore.exchange.new_directory import Landed, land, refuse_unless_empty
+from zkstore.exchange.new_directory import NewDirectory, create_data_directory, require_empty
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Progress, collector_paused
+from zkstore.storage.image import Progress, gc_paused
 
 
-class Imported(NamedTuple):
+class ImportResult(NamedTuple):
     """The result of an import: the new directory, and what it was built from. `recovery.tree` has been consumed."""
 
-    landed: Landed
+    landed: NewDirectory
     files: ApacheFiles
     recovery: Recovery
     left_out: list[str]
@@ -32,12 +32,12 @@ def import_directory(
     up_to_zxid: int | None = None,
     ignores_digests: bool = False,
     progress: Progress = lambda _: None,
-) -> Imported:
+) -> ImportResult:
     """Create the data directory `target` from an Apache server's data in `source`.
 
     Raises StorageError, and writes nothing, if the source is missing or damaged, or if its server is still writing.
     """
-    refuse_unless_empty(target)
+    require_empty(target)
     files = layout.find(source, log_directory)
     before = files.fingerprint()
     recovered = recovery.recover(files, progress, up_to_zxid=up_to_zxid, ignores_digests=ignores_digests)
@@ -53,9 +53,9 @@ def import_directory(
 
 def import_snapshot(
     file: Path, target: Path, *, ignores_digests: bool = False, progress: Progress = lambda _: None
-) -> Imported:
+) -> ImportResult:
     """Like `import_directory`, for a single snapshot without logs. Raises StorageError."""
-    refuse_unless_empty(target)
+    require_empty(target)
     recovered = recovery.recover_snapshot(file, progress, ignores_digests=ignores_digests)
     recovered.notes.append("what the server has written since this snapshot is not in it")
     files = ApacheFiles([], [], None, None, has_server_id=False, unread=[])
@@ -64,12 +64,12 @@ def import_snapshot(
 
 def _land(
     files: ApacheFiles, recovered: Recovery, target: Path, progress: Progress, *, gives_up_later: bool
-) -> Imported:
-    settled = conversion.settle(recovered.tree, recovered.zxid)
+) -> ImportResult:
+    settled = conversion.clean_up(recovered.tree, recovered.zxid)
     epochs = Epochs(files.accepted_epoch or 0, files.current_epoch or 0)
     sessions = conversion.sessions(recovered.tree)
-    with collector_paused():
-        landed = land(
+    with gc_paused():
+        landed = create_data_directory(
             target,
             conversion.records(recovered.tree, lambda _: None),
             sessions,
@@ -79,10 +79,10 @@ def _land(
             expected=len(recovered.tree.nodes),
             gives_up_later=gives_up_later,
         )
-    return Imported(landed, files, recovered, _left_out(files, settled))
+    return ImportResult(landed, files, recovered, _left_out(files, settled))
 
 
-def _left_out(files: ApacheFiles, settled: conversion.Settled) -> list[str]:
+def _left_out(files: ApacheFiles, settled: conversion.CleanUpResult) -> list[str]:
     left_out = []
     if files.unread:
         left_out.append(

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, DirectoryUnusableError
-from zkstore.storage.durable_files import refuse_lost_link, translated
+from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
 
 VERSION_DIRECTORY: Final = "version-2"
 
@@ -57,7 +57,7 @@ class ApacheFiles(NamedTuple):
         try:
             states = [(file.path, file.path.stat()) for file in [*self.snapshots, *self.logs]]
         except OSError as error:
-            raise translated(error, Path(error.filename or ".")) from error
+            raise to_storage_error(error, Path(error.filename or ".")) from error
         return [(path, state.st_size, state.st_mtime_ns) for path, state in states]
 
 
@@ -104,7 +104,7 @@ def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
     )
 
 
-def lies_by_itself(file: Path) -> bool:
+def is_lone_snapshot(file: Path) -> bool:
     """Return whether a snapshot is outside any server's directory, or a copy of one, so that no logs follow it."""
     home = file.absolute().parent
     return home.name != VERSION_DIRECTORY and not any(_LOG.fullmatch(entry.name) for entry in home.glob("log.*"))
@@ -113,7 +113,7 @@ def lies_by_itself(file: Path) -> bool:
 def _version_directory(root: Path) -> Path:
     home = root / VERSION_DIRECTORY
     for place in (root, home):  # Either may be a symlink to another disk.
-        refuse_lost_link(place)
+        reject_dangling_link(place)
     if home.is_dir():
         return home
     if not root.is_dir():
@@ -153,7 +153,7 @@ def _epoch(path: Path) -> int | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise translated(error, path) from error
+        raise to_storage_error(error, path) from error
     if not _EPOCH.fullmatch(text):
         raise DamageError(
             f"this should hold the number of an epoch, and holds {text[:20]!r}",

@@ -23,10 +23,10 @@ from zkstore.apache.txns import Header
 from zkstore.errors import DamageError
 from zkstore.exchange import packed
 from zkstore.exchange.apache.layout import ApacheFile
-from zkstore.exchange.apache.snapshot_reader import refuse_version
+from zkstore.exchange.apache.snapshot_reader import check_version
 from zkstore.exchange.apache.streams import FIELD_BYTES_MAX
 from zkstore.model.zxid import epoch_of
-from zkstore.storage.durable_files import translated
+from zkstore.storage.durable_files import to_storage_error
 
 MAGIC: Final = 0x5A4B4C47
 _FILE_HEADER: Final = Struct(">iiq")
@@ -68,7 +68,7 @@ class LogReader:
                 if self._read_header(content):
                     yield from self._entries(content)
         except OSError as error:
-            raise translated(error, self.file.path) from error
+            raise to_storage_error(error, self.file.path) from error
 
     def first(self) -> Entry | None:
         """Return the first txn, or None if there is none."""
@@ -85,7 +85,7 @@ class LogReader:
                 f"this does not begin as a transaction log does, but with {magic & 0xFFFFFFFF:08x}",
                 where=self.file.path,
             )
-        refuse_version(version, self.file.path)
+        check_version(version, self.file.path)
         return True
 
     def _entries(self, content: BinaryIO) -> Iterator[Entry]:
@@ -214,7 +214,7 @@ class LogSequence:
             # Otherwise the next file shows whether a txn is missing.
             if reader.stopped_at is not None and file == logs[-1]:
                 message = "an entry is damaged or missing, and there is more after it"
-                raise refusal(file, reader.stopped_at, message, self.last_zxid)
+                raise log_damage(file, reader.stopped_at, message, self.last_zxid)
             if reader.ending is not None:
                 self.notes.append(f"{file.path.name} {reader.ending}")
 
@@ -232,11 +232,11 @@ class LogSequence:
             return False
         first_zxid, checksums = self._checksums.get(epoch_of(zxid), (zxid, ()))
         if not 0 <= zxid - first_zxid < len(checksums):
-            raise refusal(file, entry.offset, f"the txn {zxid:#x} comes after {self.last_zxid:#x}", self.last_zxid)
+            raise log_damage(file, entry.offset, f"the txn {zxid:#x} comes after {self.last_zxid:#x}", self.last_zxid)
         if entry.header.kind == txns.ERROR:
             return True  # Apache 3.9 logs an unparsable request as an error txn without a zxid of its own.
         if checksums[zxid - first_zxid] != entry.checksum:
-            raise refusal(file, entry.offset, f"there are two txns {zxid:#x}, and this is the second one", zxid - 1)
+            raise log_damage(file, entry.offset, f"there are two txns {zxid:#x}, and this is the second one", zxid - 1)
         if REPEATED not in self.notes:
             self.notes.append(REPEATED)
         return True
@@ -262,12 +262,12 @@ class LogSequence:
                 if limit_zxid < zxid:
                     return
                 message = f"the txns {wanted:#x} to {zxid - 1:#x} are missing before this"
-                raise refusal(file, offset, message, self.last_zxid)
+                raise log_damage(file, offset, message, self.last_zxid)
             other, entry = by_zxid[wanted]
             yield other, self._next(entry)
 
 
-def refusal(file: ApacheFile, offset: int, message: str, valid_zxid: int) -> DamageError:
+def log_damage(file: ApacheFile, offset: int, message: str, valid_zxid: int) -> DamageError:
     """Return the error for this position in a log, with advice on what can still be imported."""
     error = DamageError(f"{message}, at byte {offset}", where=file.path, advice=up_to_advice(valid_zxid))
     error.zxid = valid_zxid + 1

@@ -20,10 +20,10 @@ from zkstore.apache.tree import ApacheTree, split
 from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.exchange.apache import snapshot_reader
 from zkstore.exchange.apache.layout import ApacheFile, ApacheFiles
-from zkstore.exchange.apache.log_reader import LogReader, LogSequence, refusal
-from zkstore.exchange.apache.snapshot_reader import ReadSnapshot, SnapshotDigest
+from zkstore.exchange.apache.log_reader import LogReader, LogSequence, log_damage
+from zkstore.exchange.apache.snapshot_reader import LoadedSnapshot, SnapshotDigest
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.storage.image import Progress, collector_paused
+from zkstore.storage.image import Progress, gc_paused
 
 _CREATES: Final = (txns.CREATE, txns.CREATE2, txns.CREATE_CONTAINER, txns.CREATE_TTL)
 _PROGRESS_TXNS: Final = 10_000
@@ -56,7 +56,7 @@ def recover(
 
     Raises DamageError, FormatTooNewError and StorageError.
     """
-    with collector_paused():
+    with gc_paused():
         recovery, digest, skipped = _load_snapshot(files, progress, up_to_zxid)
         last_zxid = _replay(recovery, digest, files.logs, progress, up_to_zxid, ignores_digests)
     if up_to_zxid is not None:
@@ -114,7 +114,7 @@ def _load_snapshot(
     return _from_the_beginning(files), None, []
 
 
-def _may_hold_more(read: ReadSnapshot, zxid: int, up_to_zxid: int) -> bool:
+def _may_hold_more(read: LoadedSnapshot, zxid: int, up_to_zxid: int) -> bool:
     """Return whether a snapshot may contain effects of txns after `up_to_zxid`.
 
     Before 3.6 a snapshot has no digest, so the zxids in its znodes decide.
@@ -185,7 +185,7 @@ def _replay(
             recorded = txns.apply(recovery.tree, header, entry.body)
         # StructError means a number that is too large to store.
         except (DamageError, ProtocolError, StructError) as error:
-            raise refusal(
+            raise log_damage(
                 file, entry.offset, f"the txn {header.zxid:#x} cannot be read ({error})", recovery.zxid
             ) from error
         recovery.zxid = header.zxid

@@ -23,8 +23,8 @@ from zkstore.exchange.apache.layout import ApacheFile
 from zkstore.exchange.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
 from zkstore.exchange.packed import read_so_far
 from zkstore.model.acl import Acl
-from zkstore.storage.durable_files import translated
-from zkstore.storage.image import collector_paused
+from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.image import gc_paused
 
 MAGIC: Final = 0x5A4B534E
 FORMAT_VERSION: Final = 2
@@ -47,30 +47,30 @@ class SnapshotDigest(NamedTuple):
     digest: int
 
 
-class ReadSnapshot(NamedTuple):
+class LoadedSnapshot(NamedTuple):
     """A loaded snapshot: its tree, which may be fuzzy, and its digest, if it has one."""
 
     tree: ApacheTree
     digest: SnapshotDigest | None
 
 
-def read(file: ApacheFile, progress: Callable[[str], None]) -> ReadSnapshot:
+def read(file: ApacheFile, progress: Callable[[str], None]) -> LoadedSnapshot:
     """Read a snapshot, and report to `progress` periodically.
 
     Raises DamageError if the file is corrupt, and FormatTooNewError.
     """
     tree = ApacheTree()
     try:
-        with file.path.open("rb") as content, collector_paused():
+        with file.path.open("rb") as content, gc_paused():
             window = StreamWindow(
                 pieces(content, file.path), file.path, lambda: progress(f"{file.path.name}: {read_so_far(content)}")
             )
             _read_header(window)
             _feed(window, snapshot_records.read(window, tree, FIELD_BYTES_MAX))
             _check_seal(window)
-            return ReadSnapshot(tree, _read_ending(window))
+            return LoadedSnapshot(tree, _read_ending(window))
     except OSError as error:
-        raise translated(error, file.path) from error
+        raise to_storage_error(error, file.path) from error
     except ProtocolError as error:
         raise DamageError(f"a record cannot be read ({error})", where=file.path) from error
 
@@ -92,10 +92,10 @@ def _read_header(window: StreamWindow) -> None:
         raise DamageError(
             f"this does not begin as a snapshot does, but with {magic & 0xFFFFFFFF:08x}", where=window.where
         )
-    refuse_version(version, window.where)
+    check_version(version, window.where)
 
 
-def refuse_version(version: int, where: Path) -> None:
+def check_version(version: int, where: Path) -> None:
     """Raise unless the header of a snapshot or log has version 2, the only one in use since 2008."""
     if version > FORMAT_VERSION:
         raise FormatTooNewError(

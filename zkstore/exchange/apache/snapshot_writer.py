@@ -17,17 +17,17 @@ from zkstore.apache.tree import OPEN_ACL_KEY, RawStat, is_ttl, node_digest
 from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.exchange.apache.layout import VERSION_DIRECTORY
 from zkstore.exchange.apache.snapshot_reader import FORMAT_VERSION, MAGIC
-from zkstore.exchange.atomic_files import draft
-from zkstore.exchange.content import Content, checked, znode_count
-from zkstore.exchange.new_directory import refuse_unless_empty
-from zkstore.inspection.measuring import so_far
+from zkstore.exchange.atomic_files import atomic_write
+from zkstore.exchange.content import TreeContent, verified_znodes, znode_count
+from zkstore.exchange.new_directory import require_empty
+from zkstore.inspection.measuring import progress_text
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT
 from zkstore.model.stat import children_created
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.model.zxid import epoch_of
-from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, translated
+from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
 from zkstore.storage.facts import Epochs
 from zkstore.wire import jute
 
@@ -42,7 +42,7 @@ JUTE_MAXBUFFER: Final = 0xFFFFF
 """Apache's default for jute.maxbuffer, the limit for one field. When it reads a file, it allows twice as much."""
 
 
-class SnapshotWritten(NamedTuple):
+class SnapshotSummary(NamedTuple):
     """A summary of an exported snapshot.
 
     Attributes:
@@ -67,12 +67,12 @@ class _Totals:
         self.digest = self.znodes = self.ttl_znodes = self.containers = self.data_bytes_max = 0
 
 
-def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> SnapshotWritten:
+def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[str], None]) -> SnapshotSummary:
     """Create a directory that Apache can use as its dataDir: version-2/ with one snapshot and the epoch files.
 
     Raises DirectoryUnusableError if `out` is not empty, and StorageError. A failure leaves nothing behind.
     """
-    refuse_unless_empty(out)
+    require_empty(out)
     was_there = out.exists()
     home = out / VERSION_DIRECTORY
     hidden = out / f".{VERSION_DIRECTORY}.draft"
@@ -87,13 +87,13 @@ def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str],
         hidden.rename(home)
         sync_directory(out)
     except OSError as error:
-        raise translated(error, out) from error
+        raise to_storage_error(error, out) from error
     finally:
         shutil.rmtree(hidden, ignore_errors=True)
         if not was_there and not home.exists():
             shutil.rmtree(out, ignore_errors=True)
     strangers = sum(session.password != password_of(number) for number, session in content.sessions.items())
-    return SnapshotWritten(
+    return SnapshotSummary(
         home / f"snapshot.{content.zxid:x}",
         totals.digest & DIGEST_MASK,
         totals.znodes,
@@ -105,10 +105,10 @@ def write(content: Content, epochs: Epochs, out: Path, progress: Callable[[str],
     )
 
 
-def _write_snapshot(content: Content, path: Path, progress: Callable[[str], None]) -> _Totals:
+def _write_snapshot(content: TreeContent, path: Path, progress: Callable[[str], None]) -> _Totals:
     keys = _acl_keys(content)
     totals = _Totals()
-    with draft(path) as file:
+    with atomic_write(path) as file:
         checksum = 1
         for piece in _pieces(content, keys, totals, progress):
             checksum = adler32(piece, checksum)
@@ -122,7 +122,7 @@ def _write_snapshot(content: Content, path: Path, progress: Callable[[str], None
     return totals
 
 
-def _acl_keys(content: Content) -> dict[tuple[Acl, ...], int]:
+def _acl_keys(content: TreeContent) -> dict[tuple[Acl, ...], int]:
     """Number all ACLs except the open one, as Apache does. They precede the znodes, so this needs an extra pass."""
     keys: dict[tuple[Acl, ...], int] = {}
     for _, record in content.znodes():
@@ -133,14 +133,14 @@ def _acl_keys(content: Content) -> dict[tuple[Acl, ...], int]:
 
 
 def _pieces(
-    content: Content, keys: dict[tuple[Acl, ...], int], totals: _Totals, progress: Callable[[str], None]
+    content: TreeContent, keys: dict[tuple[Acl, ...], int], totals: _Totals, progress: Callable[[str], None]
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
     yield jute.vector(_SESSION.pack(number, session.timeout_ms) for number, session in content.sessions.items())
     yield jute.vector(jute.int64(key) + jute.acl(acl) for acl, key in keys.items())
     piece: list[bytes] = []
     size = 0
-    for path, record in checked(content):
+    for path, record in verified_znodes(content):
         piece.append(_znode(path, record, keys, totals))
         totals.znodes += 1
         size += len(record)
@@ -148,7 +148,7 @@ def _pieces(
             yield b"".join(piece)
             piece, size = [], 0
         if totals.znodes % (_PIECE_ZNODES * _PROGRESS_PIECES) == 0:
-            progress(f"{so_far(totals.znodes, znode_count(content))} znodes written")
+            progress(f"{progress_text(totals.znodes, znode_count(content))} znodes written")
     yield b"".join(piece) + jute.buffer(ROOT)
 
 

@@ -41,7 +41,7 @@ _FIELDS_MAX: Final = 100
 _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 
-class Bounds(NamedTuple):
+class ConnectionLimits(NamedTuple):
     """The limits of one HTTP connection.
 
     Attributes:
@@ -77,7 +77,7 @@ class HttpConnection:
         self,
         stream: trio.abc.Stream,
         caller: Caller,
-        bounds: Bounds,
+        bounds: ConnectionLimits,
         respond: Callable[[Request], Awaitable[Response]],
         body_bytes_max: Callable[[Request], int],
         slot: Slot,
@@ -204,7 +204,11 @@ class HttpConnection:
     async def _send(self, response: Response, *, is_head: bool) -> None:
         self._skip_body()
         content = response.content
-        headers = {"Date": formatdate(usegmt=True), "Content-Type": response.content_type, **guard.protected(response)}
+        headers = {
+            "Date": formatdate(usegmt=True),
+            "Content-Type": response.content_type,
+            **guard.security_headers(response),
+        }
         if isinstance(content, bytes):
             headers["Content-Length"] = str(len(content))
         if self._http.their_state is not h11.DONE or trio.current_time() >= self._ends_s:

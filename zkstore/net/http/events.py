@@ -35,9 +35,9 @@ class ServerSentEvent(NamedTuple):
         return (head + "".join(f"data: {line}\n" for line in lines) + "\n").encode("utf-8", "replace")
 
 
-Give = Callable[[ServerSentEvent], Awaitable[None]]
+Emit = Callable[[ServerSentEvent], Awaitable[None]]
 
-Feed = Callable[[Give], Awaitable[None]]
+Feed = Callable[[Emit], Awaitable[None]]
 """Passes events to the given function, until it is cancelled or runs out of events."""
 
 

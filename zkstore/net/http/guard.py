@@ -114,7 +114,7 @@ def _is_browser(headers: Mapping[str, str]) -> bool:
     return (agent.startswith("Mozilla/") and "PowerShell" not in agent) or wanted.startswith("image/")
 
 
-def protected(response: Response) -> Mapping[str, str]:
+def security_headers(response: Response) -> Mapping[str, str]:
     """Return the response's headers with the browser security headers added."""
     pages = _HTML_HEADERS if response.content_type == HTML else {}
     return {**_COMMON_HEADERS, **pages, **response.headers}

@@ -38,7 +38,7 @@ def response(value: object, status: int = 200) -> Response:
     return Response(content=_text(value) + b"\n", content_type=JSON, status=status)
 
 
-def long_response(fields: Mapping[str, object], status: int, headers: Mapping[str, str]) -> Response:
+def streamed_response(fields: Mapping[str, object], status: int, headers: Mapping[str, str]) -> Response:
     """Return a streamed JSON object, one field per line. Iterators and `Entries` are written item by item."""
     return Response(content=_fields(fields), content_type=JSON, status=status, headers=headers)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final
 
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.local_sockets import is_loopback
 from zkstore.net.locality import Locality, names_a_proxy
 
@@ -121,6 +121,6 @@ class HttpError(Exception):
     """An HTTP error response. `text` explains what is wrong and how to fix it."""
 
     def __init__(self, status: int, text: str, headers: Mapping[str, str] | None = None) -> None:
-        text = cut(text, MESSAGE_CHARACTERS_MAX)
+        text = shorten(text, MESSAGE_CHARACTERS_MAX)
         super().__init__(f"{status} {HTTPStatus(status).phrase}: {text}")
         self.response = Response(content=f"{text}\n".encode(), status=status, headers=headers or {})

@@ -7,20 +7,20 @@ from collections.abc import Mapping
 from zkstore.net.http.messages import HttpError, Request, Response
 
 
-def is_followed(request: Request) -> bool:
+def is_link_request(request: Request) -> bool:
     """Return whether the request opens a link that contains a token."""
     return request.path == "/" and "token" in request.query
 
 
-def shown(request: Request) -> list[str]:
+def presented_tokens(request: Request) -> list[str]:
     """Return the tokens that the request presents."""
-    if is_followed(request):
+    if is_link_request(request):
         return [request.query["token"]]
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
     return [credential.strip()] if scheme.lower() == "bearer" else request.cookies(_cookie(request))
 
 
-def answer(request: Request) -> Response:
+def redirect(request: Request) -> Response:
     """Store the link's token in a cookie, and redirect to the web UI without it. Raises HttpError."""
     if not request.is_from_owner:
         raise HttpError(
@@ -33,7 +33,7 @@ def answer(request: Request) -> Response:
     return Response(status=303, headers={"Location": "/", **cookie})
 
 
-def forgetting(request: Request) -> Mapping[str, str]:
+def clear_cookie(request: Request) -> Mapping[str, str]:
     """Return the header that deletes the token's cookie."""
     return request.set_cookie(_cookie(request), "")
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
-from zkstore.model.escaping import cut
+from zkstore.model.escaping import shorten
 from zkstore.net.http.messages import Handler, HttpError, Request, Response
 
 _READ_METHODS: Final = ("GET", "HEAD")
@@ -72,12 +72,12 @@ class Routes:
         if by_method is None:
             pattern = next((each for each in self._prefixes if path.startswith(each[:-1])), None)
             if pattern is None:
-                raise HttpError(404, f"there is nothing at {cut(path)}")
+                raise HttpError(404, f"there is nothing at {shorten(path)}")
             by_method = self._by_path[pattern]
         route = by_method.get("GET" if method in _READ_METHODS else method)
         if route is None:
             allowed = sorted({*by_method, *(_READ_METHODS if "GET" in by_method else ())})
             if method == "OPTIONS":
                 return Route(method, path, partial(_options, [*allowed, method]), takes_any_host=True)
-            raise HttpError(405, f"{cut(path)} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})
+            raise HttpError(405, f"{shorten(path)} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})
         return route

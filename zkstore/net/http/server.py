@@ -16,14 +16,14 @@ import trio
 from zkstore.net import locality
 from zkstore.net.certificates import Certificates
 from zkstore.net.http import guard, owner_link
-from zkstore.net.http.connection import Bounds, Caller, HttpConnection
+from zkstore.net.http.connection import Caller, ConnectionLimits, HttpConnection
 from zkstore.net.http.memory import Lender
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.slots import Slot, Slots
 from zkstore.net.listeners import Encryption, Listener, unmapped
-from zkstore.net.log_throttle import Repetition
-from zkstore.net.tls_channel import HELLO
+from zkstore.net.log_throttle import LogThrottle
+from zkstore.net.tls_channel import TLS_FIRST_BYTE
 
 logger = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ class HttpServer:
         token: str = "",
         names: Collection[str] = (),
         certificates: Certificates | None = None,
-        bounds: Bounds | None = None,
+        bounds: ConnectionLimits | None = None,
         connections_max: int = _CONNECTIONS_MAX,
     ) -> None:
         self.routes = routes
@@ -59,10 +59,10 @@ class HttpServer:
         self.lender: Lender | None = None
         self._names = names
         self._certificates = certificates
-        self._bounds = bounds or Bounds()
+        self._bounds = bounds or ConnectionLimits()
         self._slots = Slots(connections_max)
         self._locality_threads = trio.CapacityLimiter(_LOCALITY_THREADS_MAX)
-        self._log_throttle = Repetition(_LOG_INTERVAL_MS)
+        self._log_throttle = LogThrottle(_LOG_INTERVAL_MS)
 
     async def run(self, listeners: Sequence[Listener]) -> None:
         """Serve until cancelled, then close the listeners."""
@@ -132,7 +132,7 @@ class HttpServer:
     async def _starts_with_tls(self, stream: trio.SocketStream) -> bool:
         """Return whether the connection's first byte starts a TLS handshake."""
         with trio.move_on_after(self._bounds.idle_s):
-            return await stream.socket.recv(1, socket.MSG_PEEK) == bytes([HELLO])
+            return await stream.socket.recv(1, socket.MSG_PEEK) == bytes([TLS_FIRST_BYTE])
         return False
 
     # --- responding -------------------------------------------------------------------------------
@@ -172,15 +172,15 @@ class HttpServer:
         return response
 
     async def _with_caller(self, request: Request) -> Request:
-        shown, peer = owner_link.shown(request), (request.address, request.port)
+        shown, peer = owner_link.presented_tokens(request), (request.address, request.port)
         proved = await locality.over_http(
             self.token, shown, request.headers, peer, request.own_port, self._locality_threads
         )
         return replace(request, locality=proved, unknown_name=guard.unknown_name(request, self._names))
 
     async def _dispatch(self, route: Route, request: Request) -> Response:
-        if owner_link.is_followed(request):
-            return owner_link.answer(request)
+        if owner_link.is_link_request(request):
+            return owner_link.redirect(request)
         try:
             return await route.handle(request)
         except HttpError:

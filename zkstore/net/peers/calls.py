@@ -14,12 +14,12 @@ import trio
 from zkstore.net.certificates import Certificates
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.connection import PeerConnection
-from zkstore.net.peers.dials import Address, DialEnds, Dialled, Dialler
+from zkstore.net.peers.dials import Address, Dialled, Dialler, DialResults
 from zkstore.net.peers.frames import GOSSIP, LINK, Hello
 from zkstore.net.peers.gossip import Gossiper
-from zkstore.net.peers.greeting import Greeting
-from zkstore.net.peers.introduction import Answering, Calling
-from zkstore.net.peers.log import PeerLog, ReachLog
+from zkstore.net.peers.greeting import PeerAdmission
+from zkstore.net.peers.introduction import IncomingHandshake, OutgoingHandshake
+from zkstore.net.peers.log import PeerLog, ReachabilityLog
 from zkstore.net.peers.tls import CertificateNames, PeerTls, address_of
 
 logger = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ _LOOK_UP_TIMEOUT_S: Final = 2.0
 _OPT_OUT_ADVICE: Final = "or set ssl.quorum.clientHostnameVerification=false to accept any trusted certificate"
 
 
-class Calls:
+class Connector:
     """Dials servers, and wraps connected sockets in a `PeerConnection`.
 
     `gossip` provides each server's dialler. `certificates` identify this server.
@@ -49,12 +49,12 @@ class Calls:
         *,
         dials_tls: bool,
     ) -> None:
-        self.arrivals = DialEnds()
-        self.reach = ReachLog(log, logger)
+        self.arrivals = DialResults()
+        self.reach = ReachabilityLog(log, logger)
         self.shunned: Collection[int] = frozenset()
         self.nursery: trio.Nursery | None = None
         self._gossip = gossip
-        self._verifier = Vouching(lambda server_id: gossip().member_dialler(server_id), self._look_up)
+        self._verifier = HostnameVerifier(lambda server_id: gossip().member_dialler(server_id), self._look_up)
         self._log = log
         self._certificates = certificates
         self._dials_tls = dials_tls
@@ -78,7 +78,7 @@ class Calls:
             self.reach.missed(server_id, dialler.text, error)
             return None
 
-    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, greeting: Greeting) -> PeerConnection:
+    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, greeting: PeerAdmission) -> PeerConnection:
         """Wrap a dialled socket, and queue its Hello. `link` is None for a gossip connection."""
         tls = None
         if self._dials_tls:
@@ -88,12 +88,12 @@ class Calls:
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
         connection.server_id, connection.link = server_id, link
         connection.purpose = GOSSIP if link is None else LINK
-        connection.handshake = calling = Calling(greeting, connection.purpose, server_id)
+        connection.handshake = calling = OutgoingHandshake(greeting, connection.purpose, server_id)
         connection.outbox.put(calling.hello_bytes)
         return connection
 
     def incoming(
-        self, accepted: socket.socket, where: Address, encryption: Encryption, greeting: Greeting
+        self, accepted: socket.socket, where: Address, encryption: Encryption, greeting: PeerAdmission
     ) -> PeerConnection:
         """Wrap an accepted socket."""
         tls = None
@@ -102,7 +102,7 @@ class Calls:
             tls = PeerTls(self._certificates.context, None)
         connection = PeerConnection(accepted, where, is_dialled=False, tls=tls)
         connection.may_be_plain = encryption is Encryption.EITHER
-        connection.handshake = Answering(greeting, partial(self._doubt_of, connection), connection.host)
+        connection.handshake = IncomingHandshake(greeting, partial(self._doubt_of, connection), connection.host)
         return connection
 
     def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
@@ -117,7 +117,7 @@ class Calls:
         self.nursery.start_soon(dialler.look_up)
 
 
-class Vouching:
+class HostnameVerifier:
     """Verifies that a connecting server's certificate matches the server id that it claims.
 
     A member's certificate must match a host in its server.N line, or an address to which that host resolves. So, as for

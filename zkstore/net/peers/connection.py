@@ -19,9 +19,9 @@ import trio
 from zkstore import failpoints, limits, system
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
-from zkstore.net.peers.introduction import Answering, Calling
+from zkstore.net.peers.introduction import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
-from zkstore.net.tls_channel import HELLO
+from zkstore.net.tls_channel import TLS_FIRST_BYTE
 from zkstore.wire import message_codec
 from zkstore.wire.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 from zkstore.zab.membership import ClientAddress
@@ -154,7 +154,7 @@ class PeerConnection:
         self.stage = ConnectionStage.HANDSHAKE
         self.purpose = ""
         self.server_id = -1
-        self.handshake: Calling | Answering | None = None
+        self.handshake: OutgoingHandshake | IncomingHandshake | None = None
         self.link: int | None = None
         self.deadline_s: float | None = None
         self.reason: str | None = None
@@ -162,7 +162,7 @@ class PeerConnection:
         self.is_paused = False
         self.has_room: trio.Event | None = None
         self.outbox = Outbox()
-        self.reader = FrameReader(limits.PEER_HELLO_BYTES_MAX)
+        self.reader = FrameReader(limits.PEER_HANDSHAKE_BYTES_MAX)
         self._tls = tls
         self._unsent: bytes | memoryview = b""
         self._longest_bytes = 0
@@ -198,7 +198,7 @@ class PeerConnection:
             return ()
         if self.may_be_plain:
             self.may_be_plain = False
-            if data[0] != HELLO:
+            if data[0] != TLS_FIRST_BYTE:
                 self._tls = None
         return self.reader.read(data) if self._tls is None else self._decrypt(self._tls, data)
 

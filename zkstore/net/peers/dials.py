@@ -18,7 +18,7 @@ import trio
 
 from zkstore import failpoints, system
 from zkstore.zab.membership import ClientAddress
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 Address: TypeAlias = tuple[str, int]
 """A host name or IP address, and a port."""
@@ -153,7 +153,7 @@ class _Race:
 def socket_addresses(host: str, port: int, flags: int = 0) -> list[SocketAddress]:
     """Resolve a host, in the system's order of preference. Raises OSError."""
     try:
-        resolved = socket.getaddrinfo(numbered(host), port, type=socket.SOCK_STREAM, flags=flags)
+        resolved = socket.getaddrinfo(with_numeric_zone(host), port, type=socket.SOCK_STREAM, flags=flags)
     except UnicodeError as error:  # The name has an empty or overlong label.
         raise OSError(str(error)) from None
     return list(dict.fromkeys((entry[0], entry[4]) for entry in resolved))
@@ -166,7 +166,7 @@ def reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
-class DialEnds:
+class DialResults:
     """A queue of dial results that wakes a poller.
 
     Each result is the server id, the link number (None for gossip), and the connection (None on failure).

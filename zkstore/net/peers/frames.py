@@ -25,9 +25,9 @@ import msgpack
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
-from zkstore.net.tls_channel import HELLO
+from zkstore.net.tls_channel import TLS_FIRST_BYTE
 from zkstore.wire.messages import ENSEMBLE_ID_BYTES
-from zkstore.wire.versions import SPOKEN, Versions
+from zkstore.wire.versions import SUPPORTED, Versions
 
 _HEADER: Final = Struct(">I")
 _HEADER_BYTES: Final = _HEADER.size
@@ -132,7 +132,7 @@ class FrameReader:
         if kind > _URGENT:
             raise ProtocolError(
                 "the other side speaks TLS, and here it must not (sslQuorum=true, or portUnification=true to take both)"
-                if kind == HELLO
+                if kind == TLS_FIRST_BYTE
                 else f"a frame begins with the byte {kind:#04x}: the other side is not a server of an ensemble"
             )
         if not 0 < size <= limits.PEER_PART_BYTES_MAX:
@@ -166,7 +166,7 @@ class Hello(NamedTuple):
     fields: Mapping[str, Any] | None = None
 
 
-class Answer(NamedTuple):
+class HelloReply(NamedTuple):
     """The accepting side's first message.
 
     `refusal` explains why the caller is refused, or is empty. `version` and `fields` are as in `Hello`.
@@ -179,7 +179,7 @@ class Answer(NamedTuple):
     fields: Mapping[str, Any] | None = None
 
 
-_FirstMessage = TypeVar("_FirstMessage", Hello, Answer)
+_FirstMessage = TypeVar("_FirstMessage", Hello, HelloReply)
 
 
 def encode_hello(hello: Hello) -> bytes:
@@ -192,24 +192,24 @@ def encode_hello(hello: Hello) -> bytes:
     return packed
 
 
-def encode_answer(answer: Answer) -> bytes:
+def encode_hello_reply(answer: HelloReply) -> bytes:
     """Encode the body of the accepting side's first frame."""
     packed: bytes = msgpack.packb((MAGIC, *answer[:-1], *_if_any(answer.fields)))
     return packed
 
 
-def encode_fields(fields: Mapping[str, Any], spoken: Versions = SPOKEN) -> bytes:
+def encode_fields(fields: Mapping[str, Any], spoken: Versions = SUPPORTED) -> bytes:
     """Encode the body of a handshake frame that follows the first two."""
     packed: bytes = msgpack.packb((MAGIC, spoken.least, fields))
     return packed
 
 
-def with_most(fields: Mapping[str, Any] | None, spoken: Versions) -> dict[str, Any]:
+def with_highest_version(fields: Mapping[str, Any] | None, spoken: Versions) -> dict[str, Any]:
     """Return `fields` with the sender's highest version added."""
     return {**(fields or {}), _MOST: spoken.most}
 
 
-def versions_of(message: Hello | Answer) -> Versions:
+def versions_of(message: Hello | HelloReply) -> Versions:
     """Return the sender's range of versions. The earliest servers of version 5 announce only one version."""
     most = (message.fields or {}).get(_MOST)
     least = message.version
@@ -220,7 +220,7 @@ def _if_any(fields: Mapping[str, Any] | None) -> tuple[Mapping[str, Any], ...]:
     return () if fields is None else (fields,)
 
 
-def decode_hello(body: bytes, spoken: Versions = SPOKEN) -> Hello:
+def decode_hello(body: bytes, spoken: Versions = SUPPORTED) -> Hello:
     """Decode a Hello. Raises ProtocolError if it is invalid, or if the two sides have no version in common."""
     version, fields = _fields(body, spoken)
     match fields:
@@ -238,18 +238,18 @@ def decode_hello(body: bytes, spoken: Versions = SPOKEN) -> Hello:
     raise ProtocolError("its handshake has invalid fields")
 
 
-def decode_answer(body: bytes, spoken: Versions = SPOKEN) -> Answer:
+def decode_hello_reply(body: bytes, spoken: Versions = SUPPORTED) -> HelloReply:
     """Decode a HelloReply. Raises ProtocolError, as `decode_hello` does."""
     version, fields = _fields(body, spoken)
     match fields:
         case [int(sender), bytes(ensemble_id), str(refusal), *others]:
             _check(ensemble_id, sender)
-            answer = Answer(version, sender, ensemble_id, refusal, _named_fields(others))
+            answer = HelloReply(version, sender, ensemble_id, refusal, _named_fields(others))
             return answer if refusal else _require_common_version(answer, spoken)
     raise ProtocolError("its handshake has invalid fields")
 
 
-def decode_fields(body: bytes, spoken: Versions = SPOKEN) -> Mapping[str, Any]:
+def decode_fields(body: bytes, spoken: Versions = SUPPORTED) -> Mapping[str, Any]:
     """Decode a handshake frame that follows the first two. Raises ProtocolError if it is invalid."""
     named = _named_fields(_fields(body, spoken)[1])
     if named is None:

@@ -16,7 +16,7 @@ from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.dials import Address, Backoff, Connect, Dialled, Dialler
 from zkstore.wire import message_codec
 from zkstore.wire.messages import Vote
-from zkstore.zab.wildcard_hosts import is_place
+from zkstore.zab.wildcard_hosts import is_routable
 
 _GUESTS_MAX = 64
 _DIAL_TIMEOUT_S = 2.0  # long enough for the kernel to retransmit a lost SYN, which it does after one second
@@ -108,7 +108,7 @@ class Gossiper:
         """
         if self.member_dialler(server_id) is not None or not addresses:
             return
-        reachable = [(host if is_place(host) else calls_from, port) for host, port in addresses]
+        reachable = [(host if is_routable(host) else calls_from, port) for host, port in addresses]
         self._guests.pop(server_id, None)
         self._guests[server_id] = Dialler(reachable, _DIAL_TIMEOUT_S, self._connect)
         while len(self._guests) > _GUESTS_MAX:

@@ -11,18 +11,18 @@ from typing import Any, Final
 
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.dials import Address
-from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Answer, Hello, versions_of, with_most
+from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
 from zkstore.net.peers.proof import EnsembleSecret
 from zkstore.wire.messages import Join, Message, Vote
-from zkstore.wire.versions import ABLE, FIRST, Ability
+from zkstore.wire.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 from zkstore.zab.membership import PeerAddress
-from zkstore.zab.wildcard_hosts import is_place
+from zkstore.zab.wildcard_hosts import is_routable
 
 _LINE: Final = "line"
 _HOLDS: Final = "holds"
 
 
-class Greeting:
+class PeerAdmission:
     """One server's side of all handshakes: what it announces, and whom it admits.
 
     Attributes:
@@ -44,7 +44,7 @@ class Greeting:
         server_id: int,
         is_member: Callable[[int], bool],
         secret: EnsembleSecret | None = None,
-        ability: Ability = ABLE,
+        ability: VersionSupport = DEFAULT_SUPPORT,
     ) -> None:
         self.ensemble_id = b""
         self.addresses: tuple[Address, ...] = ()
@@ -54,7 +54,7 @@ class Greeting:
         self.elders: set[int] = set()
         self.secret = secret
         self.ability = ability
-        self.abilities: dict[int, Ability] = {}
+        self.abilities: dict[int, VersionSupport] = {}
         self.ensemble_version = FIRST
         self.server_id = server_id
         self._is_member = is_member
@@ -64,24 +64,24 @@ class Greeting:
         version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
         return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability({}))
 
-    def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> Answer:
+    def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> HelloReply:
         """Return the reply to a Hello, with the reason if it is refused. `fields` is None if the caller sent none."""
         own_fields = None if fields is None else self._with_ability(fields)
-        return Answer(self.ability.versions.least, self.server_id, self.ensemble_id, refusal, own_fields)
+        return HelloReply(self.ability.versions.least, self.server_id, self.ensemble_id, refusal, own_fields)
 
     def _with_ability(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return `fields` with this server's supported versions added.
 
         They go in each side's first frame, so the proof covers them.
         """
-        return with_most({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
+        return with_highest_version({**fields, _HOLDS: True} if self.ability.holds else fields, self.ability.versions)
 
     def fields_for(self, server_id: int, calls_from: str = "") -> dict[str, Any]:
         """Return the extra fields for a server: its line here, with `calls_from` filling in a missing address."""
         addresses = [
-            each if is_place(each.host) else each._replace(host=calls_from)
+            each if is_routable(each.host) else each._replace(host=calls_from)
             for each in self.lines.get(server_id, ())
-            if calls_from or is_place(each.host)
+            if calls_from or is_routable(each.host)
         ]
         line = "|".join(map(str, addresses))
         return {_LINE: line} if line else {}
@@ -106,7 +106,7 @@ class Greeting:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
         return self._refusal(hello)
 
-    def check(self, answer: Answer, wanted: int, *, is_proved: bool = True) -> None:
+    def check(self, answer: HelloReply, wanted: int, *, is_proved: bool = True) -> None:
         """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses."""
         if answer.sender != wanted:
             raise ProtocolError(f"server {answer.sender} answers there; correct the line server.{wanted}, or its myid")
@@ -128,7 +128,7 @@ class Greeting:
         else:
             self.elders.discard(server_id)
 
-    def _refusal(self, message: Hello | Answer) -> str:
+    def _refusal(self, message: Hello | HelloReply) -> str:
         """Return why the server is refused. If it is admitted, record its versions and return ""."""
         server_id, ensemble_id = message.sender, message.ensemble_id
         if server_id == self.server_id:
@@ -147,7 +147,7 @@ class Greeting:
                 f"server {server_id} speaks {versions} of the servers' protocol, and this ensemble has moved to "
                 f"version {self.ensemble_version}: start it with the newer zkstore again (`zkstore manual upgrade`)"
             )
-        self.abilities[server_id] = Ability(versions, (message.fields or {}).get(_HOLDS) is True)
+        self.abilities[server_id] = VersionSupport(versions, (message.fields or {}).get(_HOLDS) is True)
         return ""
 
 

@@ -14,19 +14,19 @@ from zkstore.errors import ProtocolError
 from zkstore.net.peers import proof
 from zkstore.net.peers.frames import (
     Hello,
-    decode_answer,
     decode_fields,
     decode_hello,
-    encode_answer,
+    decode_hello_reply,
     encode_fields,
     encode_hello,
+    encode_hello_reply,
 )
-from zkstore.net.peers.greeting import Greeting
+from zkstore.net.peers.greeting import PeerAdmission
 
 _SETTINGS: Final = "zkstore.ensembleSecret or zkstore.ensembleSecretFile"
 
 
-class Calling:
+class OutgoingHandshake:
     """The dialling side of a handshake.
 
     Attributes:
@@ -34,7 +34,7 @@ class Calling:
         warning: a log message about a server that is accepted despite a problem, or "".
     """
 
-    def __init__(self, greeting: Greeting, purpose: str, wanted: int) -> None:
+    def __init__(self, greeting: PeerAdmission, purpose: str, wanted: int) -> None:
         self.warning = ""
         self._greeting = greeting
         self._wanted = wanted
@@ -52,7 +52,7 @@ class Calling:
         if self._answer:
             self._take_proof(body)
             return None
-        answer = decode_answer(body, self._versions)
+        answer = decode_hello_reply(body, self._versions)
         secret = self._greeting.secret
         if secret is not None and answer.sender == self._wanted and proof.is_nonce((answer.fields or {}).get("nonce")):
             self._answer = body
@@ -72,7 +72,7 @@ class Calling:
     def _take_proof(self, body: bytes) -> None:
         secret = self._greeting.secret
         assert secret is not None, "only a server with a secret requests a proof"
-        fields, answer = decode_fields(body, self._versions), decode_answer(self._answer, self._versions)
+        fields, answer = decode_fields(body, self._versions), decode_hello_reply(self._answer, self._versions)
         refusal = str(fields.get("refusal", ""))
         transcript = (self.hello_bytes, self._answer, refusal.encode("utf-8", "replace"))
         is_proved = secret.matching([fields.get("proof")], proof.WAS_DIALLED, *transcript) is not None
@@ -88,7 +88,7 @@ class Calling:
         self._greeting.take_fields(fields)
 
 
-class Answered(NamedTuple):
+class HandshakeResult(NamedTuple):
     """The reply to send. `hello` is set if the caller is admitted, `refusal` if it is refused, and neither if
     undecided.
     """
@@ -98,7 +98,7 @@ class Answered(NamedTuple):
     refusal: str = ""
 
 
-class Answering:
+class IncomingHandshake:
     """The accepting side of a handshake. `warning` is as in `OutgoingHandshake`.
 
     `doubt_of` takes a Hello and whether its sender knows the secret, and returns why the certificate does not match, or
@@ -107,7 +107,7 @@ class Answering:
 
     def __init__(
         self,
-        greeting: Greeting,
+        greeting: PeerAdmission,
         doubt_of: Callable[[Hello, bool], str] = lambda hello, is_proved: "",
         calls_from: str = "",
     ) -> None:
@@ -118,14 +118,14 @@ class Answering:
         self._transcript: tuple[bytes, bytes] | None = None
         self._versions = greeting.ability.versions
 
-    def take(self, body: bytes) -> Answered:
+    def take(self, body: bytes) -> HandshakeResult:
         """Process the caller's next frame, and return the result."""
         try:
             return self._take_hello(body) if self._transcript is None else self._take_proofs(body, *self._transcript)
         except ProtocolError as error:
-            return Answered(encode_answer(self._greeting.hello_reply(str(error))), refusal=str(error))
+            return HandshakeResult(encode_hello_reply(self._greeting.hello_reply(str(error))), refusal=str(error))
 
-    def _take_hello(self, body: bytes) -> Answered:
+    def _take_hello(self, body: bytes) -> HandshakeResult:
         hello = decode_hello(body, self._versions)
         secret = self._greeting.secret
         fields = hello.fields or {}
@@ -137,9 +137,9 @@ class Answering:
                     f"give one: set {_SETTINGS} there"
                 )
         elif proof.is_nonce(fields.get("nonce")):
-            reply = encode_answer(self._greeting.hello_reply("", {"nonce": proof.new_nonce()}))
+            reply = encode_hello_reply(self._greeting.hello_reply("", {"nonce": proof.new_nonce()}))
             self._transcript = body, reply
-            return Answered(reply)
+            return HandshakeResult(reply)
         elif secret.is_optional:
             self.warning = f"server {hello.sender} has no secret yet, and is let in without proof"
         else:
@@ -149,9 +149,9 @@ class Answering:
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
         answer = self._greeting.hello_reply(refusal, None if hello.fields is None else self._fields_for(hello, refusal))
-        return Answered(encode_answer(answer), None if refusal else hello, refusal)
+        return HandshakeResult(encode_hello_reply(answer), None if refusal else hello, refusal)
 
-    def _take_proofs(self, body: bytes, first_words: bytes, answer: bytes) -> Answered:
+    def _take_proofs(self, body: bytes, first_words: bytes, answer: bytes) -> HandshakeResult:
         hello, secret = decode_hello(first_words, self._versions), self._greeting.secret
         assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
@@ -166,7 +166,7 @@ class Answering:
         fields = {"refusal": refusal, **self._fields_for(hello, refusal)}
         if shared is not None:
             [fields["proof"]] = shared.prove(proof.WAS_DIALLED, first_words, answer, refusal.encode("utf-8", "replace"))
-        return Answered(encode_fields(fields, self._versions), None if refusal else hello, refusal)
+        return HandshakeResult(encode_fields(fields, self._versions), None if refusal else hello, refusal)
 
     def _fields_for(self, hello: Hello, refusal: str) -> dict[str, Any]:
         """Return the extra fields for an admitted server, and apply the fields that it sent."""

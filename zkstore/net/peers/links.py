@@ -34,18 +34,18 @@ from zkstore.errors import ProtocolError
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.certificates import Certificates
 from zkstore.net.listeners import Encryption, Listener
-from zkstore.net.peers.calls import Calls
+from zkstore.net.peers.calls import Connector
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection, PeerGoneError, tune
 from zkstore.net.peers.dials import Address, Connect, Dialled, connect
 from zkstore.net.peers.frames import GOSSIP, LINK
 from zkstore.net.peers.gossip import Gossiper
-from zkstore.net.peers.greeting import Greeting, check_sender
-from zkstore.net.peers.introduction import Answering
+from zkstore.net.peers.greeting import PeerAdmission, check_sender
+from zkstore.net.peers.introduction import IncomingHandshake
 from zkstore.net.peers.log import PeerLog
 from zkstore.net.peers.proof import EnsembleSecret
 from zkstore.wire import message_codec
 from zkstore.wire.messages import LinkMessage, Vote
-from zkstore.wire.versions import ABLE, Ability
+from zkstore.wire.versions import DEFAULT_SUPPORT, VersionSupport
 
 logger = logging.getLogger(__name__)
 
@@ -69,7 +69,7 @@ class PeerLinksSettings:
     server_id: int
     dials_tls: bool = False
     secret: EnsembleSecret | None = None
-    ability: Ability = ABLE
+    ability: VersionSupport = DEFAULT_SUPPORT
     handshake_timeout_ms: int = limits.PEER_HANDSHAKE_TIMEOUT_MS
     silence_timeout_ms: int = limits.PEER_SILENCE_TIMEOUT_MS
 
@@ -114,14 +114,14 @@ class PeerLinks:
         self._events = events
         self._log = PeerLog(logger)
         self._reactor = Reactor()
-        self._calls = Calls(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
+        self._calls = Connector(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
         poller = self._reactor.poller
         poller.register(self._calls.arrivals.descriptor, system.READABLE)
         self._acceptor = Acceptor(
             poller, "this server cannot accept connections from other servers", lambda: failpoints.hit("peer.accept")
         )
         self._acceptor.listen_on(listeners)
-        self._pending = Strangers()
+        self._pending = PendingConnections()
         self._links: dict[int, PeerConnection | None] = {}  # None while the link is being dialled
         self._last_accepted = 0
         self._unflushed: set[PeerConnection] = set()
@@ -134,7 +134,7 @@ class PeerLinks:
             arrive=lambda server_id, dialled: self._calls.arrivals.put(server_id, None, dialled),
             queued=self._unflushed.add,
         )
-        self.admission = Greeting(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
+        self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
 
     @property
     def listeners(self) -> list[Listener]:
@@ -330,7 +330,7 @@ class PeerLinks:
         self._register(connection)
         evicted = self._pending.add(connection)
         if evicted is not None:
-            self._drop(evicted, f"{limits.PEER_STRANGERS_MAX} connections are waiting for their handshake")
+            self._drop(evicted, f"{limits.PEER_PENDING_HANDSHAKES_MAX} connections are waiting for their handshake")
 
     def _register(self, connection: PeerConnection) -> None:
         silence_ms = self._settings.silence_timeout_ms
@@ -359,7 +359,7 @@ class PeerLinks:
     def _handle_message(self, connection: PeerConnection, body: bytes) -> None:
         """Handle one message. Raises ProtocolError."""
         if connection.stage is _HANDSHAKE:
-            if isinstance(connection.handshake, Answering):
+            if isinstance(connection.handshake, IncomingHandshake):
                 self._continue_handshake(connection, connection.handshake, body)
             elif connection.handshake is not None:
                 self._calls.reach.reached(connection.server_id)
@@ -378,7 +378,7 @@ class PeerLinks:
             connection.deadline_s = None
             self._events.on_message(connection.link, message)
 
-    def _continue_handshake(self, connection: PeerConnection, introduction: Answering, body: bytes) -> None:
+    def _continue_handshake(self, connection: PeerConnection, introduction: IncomingHandshake, body: bytes) -> None:
         failpoints.hit("peer.hello")
         reply, hello, refusal = introduction.take(body)
         if hello is not None and hello.sender in self._calls.shunned:
@@ -512,7 +512,7 @@ class Reactor:
         self.poller.close()
 
 
-class Strangers:
+class PendingConnections:
     """The accepted connections that have not finished their handshake, oldest first. Their number is limited."""
 
     def __init__(self) -> None:
@@ -521,7 +521,7 @@ class Strangers:
     def add(self, connection: PeerConnection) -> PeerConnection | None:
         """Add a connection. If there are too many, return one to evict: the oldest from the host that has the most."""
         self._waiting[connection] = None
-        if len(self._waiting) <= limits.PEER_STRANGERS_MAX:
+        if len(self._waiting) <= limits.PEER_PENDING_HANDSHAKES_MAX:
             return None
         [(host, _)] = Counter(each.host for each in self._waiting).most_common(1)
         return next(each for each in self._waiting if each.host == host)

@@ -102,7 +102,7 @@ def name_of(connection: PeerConnection) -> str:
     return f"{what} {direction} server {connection.server_id} at {connection.where}"
 
 
-class ReachLog:
+class ReachabilityLog:
     """Logs when a server becomes unreachable, and when it is reachable again.
 
     Servers that start together fail to reach each other at first, so only failures that last some seconds are logged.

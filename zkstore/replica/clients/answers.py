@@ -18,7 +18,7 @@ from zkstore.errors import (
 )
 from zkstore.model.integers import pack_int32
 from zkstore.replica.clients import events
-from zkstore.replica.clients.history_request import Recall
+from zkstore.replica.clients.history_request import PendingHistoryRead
 from zkstore.replica.clients.reads import READS
 from zkstore.replica.conversation import REPLY, REPLY_BYTES, ClientConnection
 from zkstore.replica.proposal import Proposal
@@ -37,11 +37,11 @@ _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConnectionState.ENDED
 _COPIED_BYTES_MAX: Final = 1 << 13  # The fast path copies records up to this size into the reply.
 
-TOO_LATE: Final = 1 << 32
+THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
 
 
-def answer_read(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
+def serve_read(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
     """Serve a request that does not change the tree, and send the reply."""
     zxid = replica.tree.zxid
     read = READS.get(opcode)
@@ -49,7 +49,7 @@ def answer_read(replica: ReplicaState, conversation: ClientConnection, xid: int,
         conversation.reply(xid, zxid, 0, b"")
         conversation.end(None)
         return
-    if opcode == TOO_LATE:
+    if opcode == THROTTLED:
         conversation.reply(xid, zxid, ThrottledOpError.code, b"")
         return
     if read is None:
@@ -71,7 +71,7 @@ def answer_read(replica: ReplicaState, conversation: ClientConnection, xid: int,
             conversation.reply_in_parts(xid, zxid, 0, answer)
 
 
-def answer_proposal(
+def reply_to_write(
     replica: ReplicaState, conversation: ClientConnection, proposal: Proposal, zxid: int, code: int, body: bytes
 ) -> None:
     """Reply to a write that has been applied, and then to the reads that were queued behind it."""
@@ -84,7 +84,7 @@ def answer_proposal(
     conversation.send_frame(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
     # Call this only if needed: it settles the tree, which would defeat `model.late_counts`.
     if conversation.waiting and type(conversation.waiting[0]) is not Proposal:
-        answer_deferred(replica, conversation)
+        serve_deferred(replica, conversation)
 
 
 def _record_write_stats(
@@ -100,7 +100,7 @@ def _record_write_stats(
     replica.figures.note_updates(1, latency_ms)
 
 
-def answer_sync(replica: ReplicaState, conversation: ClientConnection, sync: PendingSync) -> None:
+def reply_to_sync(replica: ReplicaState, conversation: ClientConnection, sync: PendingSync) -> None:
     """Reply to a sync that has nothing left to wait for."""
     if conversation.state is _ENDED or sync.is_complete:
         return
@@ -108,14 +108,14 @@ def answer_sync(replica: ReplicaState, conversation: ClientConnection, sync: Pen
     first = conversation.waiting.popleft()
     assert first is sync, f"{conversation!r} expected a reply to {first}, not to {sync}"
     conversation.deferred_bytes -= len(sync.body)
-    answer_read(replica, conversation, sync.xid, Opcode.SYNC, Reader(sync.body))
-    answer_deferred(replica, conversation)
+    serve_read(replica, conversation, sync.xid, Opcode.SYNC, Reader(sync.body))
+    serve_deferred(replica, conversation)
 
 
-def answer_syncs(replica: ReplicaState, conversation: ClientConnection) -> None:
+def reply_to_syncs(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Reply to all syncs at the head of the queue. They must have nothing left to wait for."""
     while conversation.waiting and isinstance(conversation.waiting[0], PendingSync):
-        answer_sync(replica, conversation, conversation.waiting[0])
+        reply_to_sync(replica, conversation, conversation.waiting[0])
 
 
 def defer(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
@@ -142,7 +142,7 @@ def _multi_read_bytes(replica: ReplicaState, body: bytes) -> int:
         ops = MultiRequest.decode(Reader(body), Opcode.MULTI_READ).ops
     except (RequestError, TruncatedRecordError):
         return 0  # The reply will be an error, which is short.
-    size, written = 0, written_bytes(replica)
+    size, written = 0, average_write_bytes(replica)
     for opcode, request in ops:
         path = request.path or b""
         if opcode == _GET_DATA:
@@ -152,12 +152,12 @@ def _multi_read_bytes(replica: ReplicaState, body: bytes) -> int:
     return size
 
 
-def written_bytes(replica: ReplicaState) -> int:
+def average_write_bytes(replica: ReplicaState) -> int:
     """Return the average size of the outstanding writes. A read queued behind them may return that much."""
     return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
 
 
-def answer_deferred(replica: ReplicaState, conversation: ClientConnection) -> None:
+def serve_deferred(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting, tree = conversation.waiting, replica.tree
     tree.flush_counts()
@@ -176,11 +176,11 @@ def answer_deferred(replica: ReplicaState, conversation: ClientConnection) -> No
             conversation.sent += 1
         else:
             now, conversation.identities = conversation.identities, identities
-            answer_read(replica, conversation, xid, opcode, Reader(body))
+            serve_read(replica, conversation, xid, opcode, Reader(body))
             conversation.identities = now
             if now is not identities and opcode in _SETTING_WATCHES:  # A later login has overtaken this request.
-                events.release(replica, conversation)
+                events.release_withheld(replica, conversation)
         if waiting and conversation.out_bytes > conversation.unsent_bytes_max:
             conversation.check_unsent_limit()
-    if waiting and type(waiting[0]) is Recall:
+    if waiting and type(waiting[0]) is PendingHistoryRead:
         waiting[0].begin()

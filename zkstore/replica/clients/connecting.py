@@ -11,7 +11,7 @@ from typing import Final
 
 from zkstore import limits
 from zkstore.model.sessions import negotiate
-from zkstore.replica.clients.identification import has_proved_enough
+from zkstore.replica.clients.identification import is_authenticated
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
@@ -22,7 +22,7 @@ from zkstore.wire.records import ConnectRequest, ConnectResponse
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 _ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
 NO_MEMORY: Final = "the server has no memory for another session"
-CREATION: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
+CREATE_SESSION_BODY: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
 """The body of a forwarded createSession: the timeout in ms, and the password."""
 
 
@@ -68,7 +68,7 @@ def _password(replica: ReplicaState, session_id: int) -> bytes | None:
     return replica.local_sessions.password(session_id) if session is None else session.password
 
 
-def new_id(replica: ReplicaState) -> int:
+def new_session_id(replica: ReplicaState) -> int:
     """Return an unused session id. It contains the server id, so no other server can issue it."""
     session_id = replica.next_session_id
     while session_id in replica.tree.sessions or session_id in replica.local_sessions or session_id == 0:
@@ -77,9 +77,9 @@ def new_id(replica: ReplicaState) -> int:
     return session_id
 
 
-def pack_creation(timeout_ms: int, password: bytes) -> bytes:
+def pack_create_session(timeout_ms: int, password: bytes) -> bytes:
     """Encode the body of a forwarded createSession."""
-    return CREATION.pack(timeout_ms, password)
+    return CREATE_SESSION_BODY.pack(timeout_ms, password)
 
 
 def admit(
@@ -98,7 +98,7 @@ def admit(
     conversation.timeout_ms = timeout_ms
     replica.role.on_identified(conversation)
     conversation.state = (
-        ConnectionState.SERVING if has_proved_enough(replica, conversation) else ConnectionState.AUTHENTICATING
+        ConnectionState.SERVING if is_authenticated(replica, conversation) else ConnectionState.AUTHENTICATING
     )
     conversation.last_opcode, conversation.last_xid = Opcode.CREATE_SESSION, 0
     conversation.last_zxid, conversation.last_response_ms = replica.tree.zxid, replica.now_ms
@@ -124,7 +124,7 @@ def _open_local(replica: ReplicaState, conversation: ClientConnection, timeout_m
     if replica.is_memory_tight and len(replica.local_sessions) > len(replica.conversations) + _ABANDONED_MAX:
         conversation.end(NO_MEMORY)
         return
-    session_id, password = new_id(replica), replica.make_password()
+    session_id, password = new_session_id(replica), replica.make_password()
     replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
     conversation.is_local = True
     admit(replica, conversation, session_id, timeout_ms, password)

@@ -19,7 +19,7 @@ from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest
 
 
-def refuse(
+def reject_if_forbidden(
     replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> bool:
     """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""

@@ -28,7 +28,7 @@ _CONSUMED_WATCHES: Final = {
 _NO_ZXID: Final = -1
 
 
-def hears(replica: ReplicaState, conversation: ClientConnection, acl: tuple[Acl, ...]) -> bool:
+def may_receive(replica: ReplicaState, conversation: ClientConnection, acl: tuple[Acl, ...]) -> bool:
     """Return whether the connection may receive events for a znode with this ACL."""
     return replica.allows(acl, acls.READ, conversation.identities)
 
@@ -37,18 +37,18 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
     """Keep an event for the watchers that may not receive it. Call this before the event consumes their watches."""
     for kind in _CONSUMED_WATCHES[event_type]:
         for watcher in replica.watches.one_shot_watchers(path, kind):
-            if not hears(replica, watcher, acl):
+            if not may_receive(replica, watcher, acl):
                 _withhold_one(watcher, (kind, path), event_type, acl)
 
 
-def tell_missed(replica: ReplicaState, conversation: ClientConnection, event_type: EventType, path: bytes) -> None:
+def send_missed(replica: ReplicaState, conversation: ClientConnection, event_type: EventType, path: bytes) -> None:
     """Send or withhold an event that happened while the client was disconnected.
 
     A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
     This reveals no more than `exists` does, because a path that never existed gets the same event.
     """
     acl = OPEN_ACL if event_type == EventType.NODE_DELETED else replica.tree.acl(path)
-    if hears(replica, conversation, acl):
+    if may_receive(replica, conversation, acl):
         conversation.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
         (kind,) = _CONSUMED_WATCHES[event_type]
@@ -60,13 +60,13 @@ def _withhold_one(
 ) -> None:
     if conversation.state is ConnectionState.ENDED:
         return  # It has just been closed to free memory for another connection.
-    forget(conversation, key)
+    drop_withheld(conversation, key)
     conversation.withheld[key] = event_type, acl
     conversation.withheld_bytes += (size := _memory_bytes(key[1], acl))
     conversation.account_memory(size)
 
 
-def forget(conversation: ClientConnection, key: tuple[WatchKind, bytes]) -> None:
+def drop_withheld(conversation: ClientConnection, key: tuple[WatchKind, bytes]) -> None:
     """Drop a withheld event, if there is one."""
     kept = conversation.withheld.pop(key, None)
     if kept is not None:
@@ -78,13 +78,13 @@ def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
     return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 
 
-def release(replica: ReplicaState, conversation: ClientConnection) -> None:
+def release_withheld(replica: ReplicaState, conversation: ClientConnection) -> None:
     """Send the withheld events that the connection may receive now that it has a new identity."""
     withheld = conversation.withheld
     due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted event serves both a data watch and a child watch.
     for (kind, path), (event_type, acl) in list(withheld.items()):
-        if hears(replica, conversation, acl):
-            forget(conversation, (kind, path))
+        if may_receive(replica, conversation, acl):
+            drop_withheld(conversation, (kind, path))
             due[event_type, path] = None
     for event_type, path in due:
         conversation.send_event(event_frame(event_type, path, _NO_ZXID))

@@ -9,7 +9,7 @@ from zkstore import limits
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.replica.clients import newcomers
-from zkstore.replica.clients.identification import authenticate, has_proved_enough, negotiate_sasl
+from zkstore.replica.clients.identification import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
@@ -20,12 +20,12 @@ from zkstore.wire.records import ConnectRequest
 _HEADER: Final = Struct(">ii")
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
 
-LOGINS: Final = (int(Opcode.AUTH), int(Opcode.SASL))
-LOGIN_AT: Final = 11
+LOGIN_OPCODES: Final = (int(Opcode.AUTH), int(Opcode.SASL))
+OPCODE_LOW_BYTE_AT: Final = 11
 """The offset of the lowest byte of the first frame's opcode."""
 
 
-def greet(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+def receive_handshake(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
     """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
     if len(data) < 4:
         conversation.inbox = data
@@ -42,7 +42,7 @@ def greet(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
         return
     (length,) = INT32.unpack(word)
     if not 0 <= length <= _frame_limit(replica):
-        raise ProtocolError(frame_length_complaint(length, _frame_limit(replica)))
+        raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
     if len(data) < 4 + length:
         conversation.inbox = data
         return
@@ -53,7 +53,7 @@ def greet(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
     newcomers.connect(replica, conversation, request)
 
 
-def prove(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+def receive_login(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
     """Process auth and sasl packets until the client is logged in, and keep any further bytes in `inbox`.
 
     Any other request closes the connection. Raises ProtocolError.
@@ -63,7 +63,7 @@ def prove(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
     while len(data) >= INT32.size:
         (length,) = unpack_int32(data)
         if not 8 <= length <= _frame_limit(replica):
-            raise ProtocolError(frame_length_complaint(length, _frame_limit(replica)))
+            raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
         stop = 4 + length
         if len(data) < stop:
             break
@@ -84,19 +84,19 @@ def prove(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
         data = data[stop:]
         if conversation.state != ConnectionState.AUTHENTICATING:
             return
-        if has_proved_enough(replica, conversation):
+        if is_authenticated(replica, conversation):
             conversation.state = ConnectionState.SERVING
             break
     conversation.inbox = data
 
 
-def are_logins(data: bytes) -> bool:
+def has_only_logins(data: bytes) -> bool:
     """Return whether `data` has only auth and sasl packets. As in ZooKeeper, these do not keep a session alive."""
     at = 0
-    while at + LOGIN_AT < len(data):
+    while at + OPCODE_LOW_BYTE_AT < len(data):
         (length,) = unpack_int32(data, at)
         _, opcode = _HEADER.unpack_from(data, at + 4)
-        if opcode not in LOGINS or length < 8:
+        if opcode not in LOGIN_OPCODES or length < 8:
             return False
         at += 4 + length
     return at >= len(data)
@@ -113,7 +113,7 @@ def _count_packet(replica: ReplicaState, conversation: ClientConnection) -> None
     replica.figures.handshake_packets += 1
 
 
-def frame_length_complaint(length: int, frame_bytes_max: int) -> str:
+def frame_length_error(length: int, frame_bytes_max: int) -> str:
     """Return the error message for an invalid frame length."""
     if length >> 16 == _TLS_HELLO:
         return "the client speaks TLS, and this port does not (secureClientPort does)"

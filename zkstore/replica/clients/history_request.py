@@ -13,7 +13,7 @@ from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.opcodes import XID_PING
 
 
-class Recall:
+class PendingHistoryRead:
     """One history request. `body` is its record, and `identities` are those that the client had when it was read."""
 
     __slots__ = ("body", "conversation", "identities", "replica", "xid")
@@ -49,9 +49,9 @@ class Recall:
             self.conversation.reply(self.xid, self.replica.tree.zxid, code, body)
 
 
-def ask(replica: ReplicaState, conversation: ClientConnection, xid: int, body: bytes) -> None:
+def enqueue(replica: ReplicaState, conversation: ClientConnection, xid: int, body: bytes) -> None:
     """Queue a history request, and pause the connection until it is replied to."""
-    request = Recall(replica, conversation, xid, body)
+    request = PendingHistoryRead(replica, conversation, xid, body)
     conversation.waiting.append(request)
     conversation.deferred_bytes += len(body)
     conversation.paused = True
@@ -59,6 +59,6 @@ def ask(replica: ReplicaState, conversation: ClientConnection, xid: int, body: b
         request.begin()
 
 
-def is_under_way(conversation: ClientConnection) -> bool:
+def is_in_flight(conversation: ClientConnection) -> bool:
     """Return whether the connection is waiting for a history request."""
-    return bool(conversation.waiting) and type(conversation.waiting[-1]) is Recall
+    return bool(conversation.waiting) and type(conversation.waiting[-1]) is PendingHistoryRead

@@ -16,7 +16,7 @@ from zkstore.model.acl import Identity
 from zkstore.model.escaping import quoted
 from zkstore.replica.clients import events
 from zkstore.replica.conversation import ClientConnection
-from zkstore.replica.sasl import Exchange
+from zkstore.replica.sasl import DigestMd5Login
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.jute import Reader
@@ -26,21 +26,23 @@ from zkstore.wire.records import AuthPacket, SaslPacket
 # --- credentials, from any interface -----------------------------------------------------------------
 
 
-def prove(settings: ReplicaSettings, scheme: str, credential: bytes | None, peer: Identity) -> Sequence[Identity]:
+def verify_credential(
+    settings: ReplicaSettings, scheme: str, credential: bytes | None, peer: Identity
+) -> Sequence[Identity]:
     """Return the identities that a digest or ip credential gives a caller at `peer`. Raises AuthFailedError."""
     if scheme == "digest" and "digest" not in settings.acl_schemes:
         raise AuthFailedError
     return _check_limits(acls.authenticate(scheme, credential, peer, settings.super_digest, settings.digest_algorithm))
 
 
-def prove_sasl_user(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
+def verify_sasl_password(settings: ReplicaSettings, user: str, password: str) -> Sequence[Identity]:
     """Return the identities of a SASL user that sends a plain password, as over HTTP. Raises AuthFailedError."""
     if settings.sasl is None:
         raise AuthFailedError
     return _check_limits(settings.sasl.identities_of(user, password))
 
 
-def prove_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
+def verify_certificate(settings: ReplicaSettings, certificate: bytes) -> Sequence[Identity]:
     """Return the identities of a trusted certificate (DER). Raises ProtocolError or IdentityLimitError."""
     return _check_limits(acls.x509_identities(distinguished_name.subject_of(certificate), settings.x509_super_user))
 
@@ -70,15 +72,17 @@ def authenticate(replica: ReplicaState, conversation: ClientConnection, xid: int
         _check_ensemble_name(replica, conversation, xid, packet.credential or b"")
         return
     try:
-        proved = prove(settings, packet.scheme or "", packet.credential, conversation.identities[0])
-        identify(replica, conversation, proved)
+        proved = verify_credential(settings, packet.scheme or "", packet.credential, conversation.identities[0])
+        add_identities(replica, conversation, proved)
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.reply(xid, 0, error.code, b"")
         conversation.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
     conversation.reply(xid, 0, 0, b"")
-    events.release(replica, conversation)  # This follows the reply, which some clients expect as the very next frame.
+    events.release_withheld(
+        replica, conversation
+    )  # This follows the reply, which some clients expect as the very next frame.
 
 
 def _check_ensemble_name(replica: ReplicaState, conversation: ClientConnection, xid: int, name: bytes) -> None:
@@ -103,7 +107,7 @@ def negotiate_sasl(replica: ReplicaState, conversation: ClientConnection, xid: i
     if settings is None:  # The connection continues without a SASL identity.
         if conversation.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
-        conversation.sasl = Exchange({}, replica.make_nonce())
+        conversation.sasl = DigestMd5Login({}, replica.make_nonce())
         conversation.reply(xid, 0, 0, SaslPacket(None).encode())
         return
     try:
@@ -112,7 +116,7 @@ def negotiate_sasl(replica: ReplicaState, conversation: ClientConnection, xid: i
         login = conversation.sasl
         answer = login.step(token)
         if login.user is not None:
-            identify(replica, conversation, acls.sasl_identities(login.user, settings.super_users))
+            add_identities(replica, conversation, acls.sasl_identities(login.user, settings.super_users))
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
         conversation.sasl = None
@@ -126,18 +130,18 @@ def negotiate_sasl(replica: ReplicaState, conversation: ClientConnection, xid: i
         return
     conversation.reply(xid, 0, 0, SaslPacket(answer).encode())
     if login.user is not None:
-        events.release(replica, conversation)
+        events.release_withheld(replica, conversation)
 
 
-def recognise(replica: ReplicaState, conversation: ClientConnection, certificate: bytes) -> None:
+def authenticate_certificate(replica: ReplicaState, conversation: ClientConnection, certificate: bytes) -> None:
     """Add the identities of a trusted client certificate (DER). Raise ProtocolError if it is unusable."""
     try:
-        identify(replica, conversation, prove_certificate(replica.settings, certificate))
+        add_identities(replica, conversation, verify_certificate(replica.settings, certificate))
     except IdentityLimitError as error:
         raise ProtocolError(f"the certificate's subject is refused: {error.reason}") from None
 
 
-def identify(replica: ReplicaState, conversation: ClientConnection, proved: Iterable[Identity]) -> None:
+def add_identities(replica: ReplicaState, conversation: ClientConnection, proved: Iterable[Identity]) -> None:
     """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
     conversation.identities = tuple(_check_limits(list(dict.fromkeys([*conversation.identities, *proved]))))
     conversation.identities_bytes = identities_bytes(conversation.identities)
@@ -150,6 +154,6 @@ def _outcome(error: AuthFailedError) -> str:
     return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
 
 
-def has_proved_enough(replica: ReplicaState, conversation: ClientConnection) -> bool:
+def is_authenticated(replica: ReplicaState, conversation: ClientConnection) -> bool:
     """Return whether the client satisfies the server's authentication requirement, if there is one."""
     return conversation.is_preauthenticated or replica.settings.is_authenticated(conversation.identities)

@@ -18,7 +18,7 @@ from zkstore.replica.waiting import ConnectionState
 from zkstore.wire.records import ConnectRequest
 
 
-def are_held(replica: ReplicaState) -> bool:
+def should_hold(replica: ReplicaState) -> bool:
     """Return whether connecting clients should wait, because a new leader is expected soon."""
     is_between = replica.held_for_switch is not None or not replica.role.is_serving
     return is_between and replica.now_ms < replica.hold_until_ms
@@ -32,7 +32,7 @@ def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
         replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
 
 
-def part(replica: ReplicaState, is_parting: bool) -> None:
+def set_switching(replica: ReplicaState, is_parting: bool) -> None:
     """Start or extend holding clients for a switch to another ensemble, or stop if it was called off."""
     if is_parting:
         replica.held_for_switch = replica.held_for_switch or {}
@@ -51,7 +51,7 @@ def _release_held(replica: ReplicaState) -> None:
 
 def connect(replica: ReplicaState, conversation: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
-    if are_held(replica):
+    if should_hold(replica):
         conversation.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
             replica.held_for_switch[conversation] = request
@@ -61,7 +61,7 @@ def connect(replica: ReplicaState, conversation: ClientConnection, request: Conn
         replica.pending_connections[conversation] = request
 
 
-def go_on(replica: ReplicaState) -> None:
+def retry_all(replica: ReplicaState) -> None:
     """Retry the ConnectRequests of all pending clients, now that there is a leader."""
     replica.held_for_switch = None
     requests, replica.pending_connections = replica.pending_connections, {}
@@ -69,11 +69,11 @@ def go_on(replica: ReplicaState) -> None:
         connect(replica, conversation, request)
 
 
-def give_up(replica: ReplicaState) -> None:
+def release_overdue(replica: ReplicaState) -> None:
     """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
-    if replica.held_for_switch and replica.role.is_serving and not are_held(replica):
+    if replica.held_for_switch and replica.role.is_serving and not should_hold(replica):
         _release_held(replica)
         replica.held_for_switch = {}
-    if replica.pending_connections and not replica.role.is_serving and not are_held(replica):
+    if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
         for conversation in list(replica.pending_connections):
             replica.role.open_session(conversation, 0)

@@ -227,7 +227,7 @@ def _set_watches(replica: ReplicaState, conversation: ClientConnection, request:
             watches.watch_children(path, conversation)
     # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
-        events.tell_missed(replica, conversation, event_type, path)
+        events.send_missed(replica, conversation, event_type, path)
 
 
 def add_watch(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
@@ -258,7 +258,7 @@ def remove_watches(replica: ReplicaState, conversation: ClientConnection, body: 
     was_watched = replica.watches.remove(path, conversation, request.type)
     withheld = events.withheld_watches(conversation, path, request.type)
     for key in withheld:
-        events.forget(conversation, key)
+        events.drop_withheld(conversation, key)
     if not was_watched and not withheld:
         raise NoWatcherError(path)
     return b""
@@ -333,7 +333,7 @@ def _reserve_memory(conversation: ClientConnection, size: int, *, is_lasting: bo
 
 def _check_reply_size(replica: ReplicaState, path: bytes, size: int) -> None:
     """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
-    size_max = max(replica.frame_bytes_max, limits.SERVED_BYTES_MAX)
+    size_max = max(replica.frame_bytes_max, limits.REPLY_BYTES_MAX)
     if size > size_max:
         raise AnswerTooLargeError(path, size, size_max)
 

@@ -16,8 +16,8 @@ from typing import Final, Generic, TypeVar
 
 from zkstore.errors import ProtocolError
 from zkstore.replica.clients import history_request, requests
-from zkstore.replica.clients.answers import TOO_LATE, answer_read
-from zkstore.replica.clients.greeting import LOGINS
+from zkstore.replica.clients.answers import THROTTLED, serve_read
+from zkstore.replica.clients.greeting import LOGIN_OPCODES
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.settings import RequestLimits
 from zkstore.replica.state import ReplicaState
@@ -28,10 +28,10 @@ from zkstore.wire.opcodes import Opcode
 T = TypeVar("T")
 
 _HEAD: Final = Struct(">iii")  # length, xid, opcode
-_NEVER_REFUSED: Final = (Opcode.CLOSE_SESSION, *LOGINS)
+_NEVER_REFUSED: Final = (Opcode.CLOSE_SESSION, *LOGIN_OPCODES)
 
 
-class Turns(Generic[T]):
+class ThrottleQueue(Generic[T]):
     """A FIFO queue with one entry for each waiting request, and its arrival time."""
 
     def __init__(self, limits: RequestLimits) -> None:
@@ -61,7 +61,7 @@ class RequestThrottle:
     """One replica's throttle. The requests' bytes are kept in `ClientConnection.throttled`."""
 
     def __init__(self, replica: ReplicaState, request_limits: RequestLimits) -> None:
-        self.queue: Turns[ClientConnection] = Turns(request_limits)
+        self.queue: ThrottleQueue[ClientConnection] = ThrottleQueue(request_limits)
         self._replica = replica
 
     @property
@@ -82,7 +82,7 @@ class RequestThrottle:
             stop = at + 4 + length
             if stop > len(data) or not 8 <= length <= replica.frame_bytes_max:
                 break
-            if opcode == Opcode.PING or self.is_open or (opcode in LOGINS and not conversation.throttled):
+            if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not conversation.throttled):
                 requests.serve(replica, conversation, data[at:stop])
             elif replica.role.touch(conversation.session_id):
                 conversation.throttled.append(data[at:stop])
@@ -115,7 +115,7 @@ class RequestThrottle:
         conversation.throttled_bytes -= len(frame)
         if conversation.state != ConnectionState.SERVING:
             return
-        if history_request.is_under_way(conversation):
+        if history_request.is_in_flight(conversation):
             # Put the queued requests back, to be read again in order after the history request.
             conversation.inbox = b"".join((frame, *conversation.throttled, conversation.inbox))
             conversation.throttled.clear()
@@ -141,6 +141,6 @@ class RequestThrottle:
     def _refuse(self, conversation: ClientConnection, xid: int) -> None:
         """Reply with ThrottledOpError, after the replies to this connection's earlier requests."""
         if conversation.waiting:
-            conversation.waiting.append(Deferred(xid, TOO_LATE, b"", conversation.identities))
+            conversation.waiting.append(Deferred(xid, THROTTLED, b"", conversation.identities))
         else:
-            answer_read(self._replica, conversation, xid, TOO_LATE, Reader(b""))
+            serve_read(self._replica, conversation, xid, THROTTLED, Reader(b""))

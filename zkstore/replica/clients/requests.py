@@ -17,9 +17,9 @@ from zkstore.errors import ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.model.watches import WATCH_BYTES
 from zkstore.replica.clients import early_refusal, greeting, history_request
-from zkstore.replica.clients.answers import TOO_LATE, answer_read, defer, written_bytes
-from zkstore.replica.clients.greeting import LOGIN_AT, LOGINS, frame_length_complaint
-from zkstore.replica.clients.history_request import Recall
+from zkstore.replica.clients.answers import THROTTLED, average_write_bytes, defer, serve_read
+from zkstore.replica.clients.greeting import LOGIN_OPCODES, OPCODE_LOW_BYTE_AT, frame_length_error
+from zkstore.replica.clients.history_request import PendingHistoryRead
 from zkstore.replica.clients.identification import authenticate, negotiate_sasl
 from zkstore.replica.conversation import REPLY, ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -78,7 +78,7 @@ def is_blocked(replica: ReplicaState, conversation: ClientConnection) -> bool:
         or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
         or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
-        or bool(waiting and (type(waiting[-1]) is Recall or replica.role.is_overloaded))
+        or bool(waiting and (type(waiting[-1]) is PendingHistoryRead or replica.role.is_overloaded))
         or (conversation.state is _CONNECTING and len(conversation.inbox) > limits.RECEIVE_BYTES)
         or conversation.throttled_bytes > _THROTTLED_BYTES_MAX
         or len(conversation.throttled) >= limits.WAITING_REQUESTS_MAX
@@ -102,9 +102,9 @@ def receive(replica: ReplicaState, conversation: ClientConnection, data: bytes, 
         while conversation.state is not _SERVING:
             before = conversation.state
             if before is _HANDSHAKE:
-                greeting.greet(replica, conversation, data)
+                greeting.receive_handshake(replica, conversation, data)
             elif before is _AUTHENTICATING:
-                greeting.prove(replica, conversation, data)
+                greeting.receive_login(replica, conversation, data)
             elif before is _CONNECTING:
                 conversation.inbox = data
             if conversation.state is before:
@@ -125,11 +125,11 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
     """
     role = replica.role
     waiting = conversation.waiting
-    if waiting and type(waiting[-1]) is Recall:
+    if waiting and type(waiting[-1]) is PendingHistoryRead:
         conversation.inbox, conversation.paused = data, True
         conversation.account_memory()
         return
-    if len(data) > LOGIN_AT and data[LOGIN_AT] in LOGINS and greeting.are_logins(data):
+    if len(data) > OPCODE_LOW_BYTE_AT and data[OPCODE_LOW_BYTE_AT] in LOGIN_OPCODES and greeting.has_only_logins(data):
         if not role.has_session(conversation.session_id):
             return
     elif not role.touch(conversation.session_id):
@@ -152,7 +152,7 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
             (length,), path_length = unpack_int32(data, offset), -1
         if not 8 <= length <= frame_max:
             replica.figures.large_requests += length > frame_max
-            frame_error = frame_length_complaint(length, frame_max)
+            frame_error = frame_length_error(length, frame_max)
             break
         stop = offset + 4 + length
         if stop > end:
@@ -192,7 +192,7 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
         if (
             refuses_early
             and not waiting
-            and early_refusal.refuse(replica, conversation, xid, opcode, data, start, stop)
+            and early_refusal.reject_if_forbidden(replica, conversation, xid, opcode, data, start, stop)
         ):
             continue
         if opcode in _FAST_PATH_WRITES:
@@ -213,7 +213,7 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
             record = records.get(data[start + 4 : stop - 1])
             size = 0 if record is None else len(record)
             if replica.outstanding_bytes > HEAVY_WRITES_BYTES:
-                size = max(size, written_bytes(replica))
+                size = max(size, average_write_bytes(replica))
             size += length if length > LARGE_BYTES else 0
             conversation.deferred_bytes += size
             waiting.append(_make_deferred((xid, opcode, data[start:stop], conversation.identities, size)))
@@ -289,17 +289,17 @@ def _execute(
         conversation.waiting.append(sync)
         conversation.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.read_history is not None:
-        history_request.ask(replica, conversation, xid, data[start:stop])
+        history_request.enqueue(replica, conversation, xid, data[start:stop])
     else:
         # Execute a mirror request now, between segments: a queued request is served in the middle of one.
         if opcode == MIRROR and not replica.mirrors.handle_request(
             conversation, MirrorRequest.decode(Reader(data, start, stop))
         ):
-            opcode = TOO_LATE  # Clients retry after this reply.
+            opcode = THROTTLED  # Clients retry after this reply.
         if conversation.waiting:
             defer(replica, conversation, xid, opcode, data[start:stop])
         else:
-            answer_read(replica, conversation, xid, opcode, Reader(data, start, stop))
+            serve_read(replica, conversation, xid, opcode, Reader(data, start, stop))
 
 
 def _close_local(replica: ReplicaState, conversation: ClientConnection, xid: int) -> None:
@@ -308,4 +308,4 @@ def _close_local(replica: ReplicaState, conversation: ClientConnection, xid: int
     if conversation.waiting:
         conversation.waiting.append(Deferred(xid, _CLOSE_SESSION, b"", conversation.identities))
     else:
-        answer_read(replica, conversation, xid, _CLOSE_SESSION, Reader(b""))
+        serve_read(replica, conversation, xid, _CLOSE_SESSION, Reader(b""))

@@ -17,9 +17,11 @@ from zkstore.replica.state import ReplicaState
 from zkstore.wire.multi import MultiRequest, Op
 from zkstore.wire.opcodes import Opcode
 from zkstore.wire.records import DeleteRequest, SetDataRequest
-from zkstore.wire.versions import SPOKEN_BEFORE
+from zkstore.wire.versions import SUPPORTED_BY_0_1
 
-ENDING: Final = MultiRequest(tuple(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in (ORDER, DOWNGRADE))).encode()
+WITHDRAW_DOWNGRADE: Final = MultiRequest(
+    tuple(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in (ORDER, DOWNGRADE))
+).encode()
 """The multi that withdraws the request."""
 
 
@@ -39,7 +41,7 @@ class Downgrade:
         if ORDER in replica.tree.records and (members is None or not members.version):
             # Withdraw a stale request. Either a standalone server was restarted with this release instead of being
             # downgraded, or a new ensemble inherited the request from a backup.
-            write(Opcode.MULTI, ENDING)
+            write(Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
     def tick(self) -> None:
         """Write what blocks the downgrade into the request's znode, if that has changed."""
@@ -50,7 +52,7 @@ class Downgrade:
         hindrances = self._reconfiguration.downgrade_blockers()
         if not hindrances and self._reconfiguration.members is None:
             self._reconfiguration.downgrade_standalone()
-        is_done = self._reconfiguration.pending is None and self._reconfiguration.version <= SPOKEN_BEFORE.most
+        is_done = self._reconfiguration.pending is None and self._reconfiguration.version <= SUPPORTED_BY_0_1.most
         if (hindrances or is_done) and hindrances not in (order.hindrances, self._written):
             self._written = hindrances
             data = downgrade_order.encode(order._replace(hindrances=hindrances))

@@ -61,19 +61,19 @@ from zkstore.model.txns import (
 )
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import connecting
-from zkstore.replica.clients.answers import answer_proposal, answer_sync, answer_syncs
+from zkstore.replica.clients.answers import reply_to_sync, reply_to_syncs, reply_to_write
 from zkstore.replica.conversation import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
-from zkstore.replica.leading.prepare import MultiFailedError, Preparation, RequestContext, stored_acl_bytes
+from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer, stored_acl_bytes
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.outstanding import GONE, NEW_ZNODE
-from zkstore.replica.proposal import OPERATION_BYTES, Proposal, Remote, Requester
+from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim, OtherServers, unclaimed
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConnectionState, PendingSync, Waiting
+from zkstore.replica.waiting import ConnectionState, PendingSync, SyncWaiter
 from zkstore.wire import jute, segment, versions
 from zkstore.wire.jute import Reader
 from zkstore.wire.messages import (
@@ -156,7 +156,7 @@ class _PendingRevalidation:
         self._on_done(self._lookup())
 
 
-class Leading:
+class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0.
 
     Attributes:
@@ -207,7 +207,7 @@ class Leading:
         self.replica = replica
         self.proposed_zxid = self._base_zxid
         self.reconfiguration = reconfiguration
-        self.prepare = Preparation(
+        self.prepare = TxnPreparer(
             replica.tree,
             replica.outstanding,
             acl_schemes=settings.acl_schemes,
@@ -231,7 +231,7 @@ class Leading:
         self._zxid_max = zxids.make(epoch, _COUNTER_MAX) if epoch else (1 << 63) - 1
         self._has_remote = False
         self._reconfig_retry_ms = 0
-        self._unconfirmed: deque[tuple[int, Waiting | tuple[int, Synced]]] = deque()
+        self._unconfirmed: deque[tuple[int, SyncWaiter | tuple[int, Synced]]] = deque()
         self._reaper = Reaper(replica, self._reap)
         self._memory_limit = MemoryLimit(replica, ensemble)
         replica.tracker = SessionTracker(settings.tick_ms)
@@ -278,7 +278,7 @@ class Leading:
         ):
             raw = body.fixed(body.remaining)
             body = Reader(raw)
-            if local_sessions.needs_owner(opcode, raw):
+            if local_sessions.creates_ephemeral(opcode, raw):
                 self._upgrade_session(requester)
         replica = self.replica
         zxid = self.proposed_zxid + 1
@@ -463,8 +463,10 @@ class Leading:
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
-        session_id = connecting.new_id(self.replica)  # No session has this id. It lets the log attribute the write.
-        requester = Remote(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
+        session_id = connecting.new_session_id(
+            self.replica
+        )  # No session has this id. It lets the log attribute the write.
+        requester = RemoteRequester(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.origins.record(self.proposed_zxid + 1, session_id, requester.identities, 0)
         self.propose_request(requester, 0, opcode, Reader(body)).conversation = None
 
@@ -580,8 +582,8 @@ class Leading:
         if isinstance(txn, CreateSessionTxn | CloseSessionTxn):
             conversation.end("the disk is full: no session can be opened or closed")
         else:
-            answer_syncs(replica, conversation)
-            answer_proposal(replica, conversation, proposal, replica.tree.zxid, SystemFailureError.code, b"")
+            reply_to_syncs(replica, conversation)
+            reply_to_write(replica, conversation, proposal, replica.tree.zxid, SystemFailureError.code, b"")
 
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return proposals without clients. A leader does not receive segments, so it has no claims."""
@@ -591,10 +593,10 @@ class Leading:
 
     def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
-        sync = PendingSync(self._newest_zxid, False, partial(answer_sync, self.replica, conversation), xid, body)
+        sync = PendingSync(self._newest_zxid, False, partial(reply_to_sync, self.replica, conversation), xid, body)
         return sync if self._queue_if_needed(sync) else None
 
-    def _queue_if_needed(self, waiting: Waiting) -> bool:
+    def _queue_if_needed(self, waiting: SyncWaiter) -> bool:
         """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if they are."""
         ticket = self._ensemble.confirm_leadership()
         if not ticket and not self.outstanding_count:
@@ -674,7 +676,7 @@ class Leading:
             origin = tuple(Identity(*identity) for identity in identities), port
             self.origins.record(self.proposed_zxid + 1, session_id, *origin)
         is_local = kind == FORWARD_LOCAL
-        remote = Remote(link, server_id, ticket, session_id, origin[0], is_local)
+        remote = RemoteRequester(link, server_id, ticket, session_id, origin[0], is_local)
         self._has_remote = True
         size = len(body)
         if is_local and opcode == Opcode.CLOSE_SESSION:
@@ -709,7 +711,7 @@ class Leading:
 
     def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
-        session_id = connecting.new_id(self.replica)
+        session_id = connecting.new_session_id(self.replica)
         if not self._has_room_for(session_id, conversation):
             conversation.end(connecting.NO_MEMORY)
             return
@@ -744,10 +746,10 @@ class Leading:
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(conversation, session_id, timeout_ms, password)
 
-    def _create_remote_session(self, remote: Remote, body: bytes) -> None:
+    def _create_remote_session(self, remote: RemoteRequester, body: bytes) -> None:
         """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
         try:
-            timeout_ms, password = connecting.CREATION.unpack(body)
+            timeout_ms, password = connecting.CREATE_SESSION_BODY.unpack(body)
         except StructError as error:
             raise PeerMessageError(f"a createSession of {len(body)} bytes is malformed") from error
         if remote.session_id in self.replica.tree.sessions or remote.session_id in self.opening:
@@ -834,7 +836,7 @@ class Leading:
         self.opening.remove(session_id)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         own_id = replica.settings.server_id
-        self.owners[session_id] = conversation.server_id if isinstance(conversation, Remote) else own_id
+        self.owners[session_id] = conversation.server_id if isinstance(conversation, RemoteRequester) else own_id
 
     def on_session_closed(self, session_id: int) -> None:
         """Drop the session's deadline, owner and origin."""
@@ -896,7 +898,7 @@ def _claims_of(proposals: list[Proposal]) -> Claims:
     claims: defaultdict[int, list[Claim]] = defaultdict(list)
     for index, proposal in enumerate(proposals):
         remote = proposal.conversation
-        if type(remote) is Remote:
+        if type(remote) is RemoteRequester:
             code, body = proposal.failure or (0, b"")
             claims[remote.link].append((index, remote.ticket, code, body))
     return {link: tuple(answers) for link, answers in claims.items()}

@@ -2,7 +2,7 @@
 
 The leader logs its own clients when they connect or authenticate, and a learner's clients when they write. A record
 stays valid until a newer one replaces it. But old log files are purged, so the records are repeated after every
-`limits.ORIGINS_AGAIN_BYTES` of log.
+`limits.ORIGINS_REPEAT_BYTES` of log.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Origins:
         The leader then logs its own clients at once, and learners' clients at their next write.
         """
         self._bytes += logged_bytes
-        if self._bytes < limits.ORIGINS_AGAIN_BYTES:
+        if self._bytes < limits.ORIGINS_REPEAT_BYTES:
             return False
         self._bytes = 0
         self._noted_before, self.noted = self.noted, {}

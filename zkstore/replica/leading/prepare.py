@@ -98,7 +98,7 @@ class MultiFailedError(Exception):
         self.cause = cause
 
 
-class Preparation:
+class TxnPreparer:
     """Builds txns from requests.
 
     Args:

@@ -26,11 +26,11 @@ from zkstore.model.record import data_of
 from zkstore.model.stat import COUNTER_MAX
 from zkstore.model.tree import Tree
 from zkstore.model.txns import RECONFIG, ReconfigTxn
-from zkstore.replica.leading.prepare import Preparation, RequestContext
+from zkstore.replica.leading.prepare import RequestContext, TxnPreparer
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.wire.records import ReconfigRequest
-from zkstore.wire.versions import FIRST, OVERFLOWING, SPOKEN_BEFORE
+from zkstore.wire.versions import FIRST, OVERFLOWING, SUPPORTED_BY_0_1
 from zkstore.zab import membership, reconfiguration
 from zkstore.zab.membership import Membership
 
@@ -62,7 +62,7 @@ class Reconfiguration:
         self.members = members
         self.pending: tuple[ReconfigTxn, Membership] | None = None
 
-    def prepare(self, context: RequestContext, request: ReconfigRequest, preparation: Preparation) -> ReconfigTxn:
+    def prepare(self, context: RequestContext, request: ReconfigRequest, preparation: TxnPreparer) -> ReconfigTxn:
         """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
         settings, members = self._replica.settings, self.members
         if not settings.reconfig_enabled:
@@ -76,9 +76,9 @@ class Reconfiguration:
         voters_min = 2 if settings.standalone_enabled else 1
         try:
             if request.new_members is not None:
-                wanted = reconfiguration.replaced(request.new_members, version=context.zxid, voters_min=voters_min)
+                wanted = reconfiguration.apply_bulk(request.new_members, version=context.zxid, voters_min=voters_min)
             else:
-                wanted = reconfiguration.changed(
+                wanted = reconfiguration.apply_incremental(
                     members, request.joining, request.leaving, version=context.zxid, voters_min=voters_min
                 )
         except MemberIdError as error:
@@ -162,7 +162,7 @@ class Reconfiguration:
 
     def downgrade_standalone(self) -> None:
         """Switch a standalone server to the format version that release 0.1.0 reads."""
-        self._ensemble.set_standalone_version(SPOKEN_BEFORE.most)
+        self._ensemble.set_standalone_version(SUPPORTED_BY_0_1.most)
 
     @property
     def version(self) -> int:
@@ -181,7 +181,7 @@ class Reconfiguration:
         ]
         if not reasons and self._has_overflowed():
             reasons = [f"sequence numbers are about to pass {COUNTER_MAX}"]
-        if self.members is not None and self.members.ensemble_version > SPOKEN_BEFORE.most:
+        if self.members is not None and self.members.ensemble_version > SUPPORTED_BY_0_1.most:
             away = sorted(self._ensemble.absent_members())
             reasons += [f"server {server_id} is down, and has to take part: start it as it was" for server_id in away]
         return tuple(reasons)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from zkstore.configuration.config import Config
 from zkstore.errors import ConfigError
 from zkstore.model.acl import DEFAULT_SCHEMES
-from zkstore.replica.sasl import SaslLogIn, SaslSettings
+from zkstore.replica.sasl import SaslLogin, SaslSettings
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -77,7 +77,7 @@ def load(config: Config) -> Authentication:
     return Authentication(*_certificates(config), schemes, _required_schemes(config, schemes), sasl, users)
 
 
-def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogIn] | None:
+def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogin] | None:
     """Return a factory for Kerberos logins, or None if the users file names no server keys."""
     if users is None or users.keys is None:
         return None

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from zkstore import gssapi
 from zkstore.configuration.config import Config
 from zkstore.errors import AuthFailedError, ConfigError
-from zkstore.gssapi import UNGUARDED, AcceptingContext, Credential, CredentialUse, GssError
+from zkstore.gssapi import NO_SECURITY_LAYER, AcceptingContext, Credential, CredentialUse, GssError
 from zkstore.model.kerberos_names import NameRules, parse_rules
 from zkstore.server.access.sasl_users import SaslUsers, ServerKeys
 
@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 
 
 class KerberosLogIn:
-    """One Kerberos login. See `replica.sasl.SaslLogIn`."""
+    """One Kerberos login. See `replica.sasl.SaslLogin`."""
 
     __slots__ = ("_context", "_has_offered", "_name", "user")
 
@@ -50,8 +50,8 @@ class KerberosLogIn:
                 return answer
         if not self._has_offered:
             self._has_offered = True
-            return self._context.wrap(UNGUARDED)
-        if self.user is not None or self._context.unwrap(token)[:1] != UNGUARDED[:1]:
+            return self._context.wrap(NO_SECURITY_LAYER)
+        if self.user is not None or self._context.unwrap(token)[:1] != NO_SECURITY_LAYER[:1]:
             raise AuthFailedError
         self.user = self._name(self._context.initiator)
         return None

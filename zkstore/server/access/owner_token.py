@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.net.local_sockets import is_loopback
-from zkstore.storage.durable_files import private
+from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)
 
@@ -55,14 +55,14 @@ def show_at_terminal(line: str) -> bool:
     return False
 
 
-def leave(data_dir: Path, token: str, link: str) -> None:
+def write_files(data_dir: Path, token: str, link: str) -> None:
     """Replace both files. The caller must hold the directory's lock. A failure is only logged."""
     try:
         for name in (TOKEN_FILE, LINK_FILE):
             (data_dir / name).unlink(missing_ok=True)
         for name, text in ((TOKEN_FILE, token), (LINK_FILE, link)):
             if text:
-                with open(data_dir / name, "x", opener=private) as file:
+                with open(data_dir / name, "x", opener=owner_only_opener) as file:
                     file.write(f"{text}\n")
     except OSError as error:
         logger.warning("%s: cannot write the owner's token for `zkstore link`: %s", data_dir, error.strerror)

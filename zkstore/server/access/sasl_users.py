@@ -25,7 +25,7 @@ import trio
 
 from zkstore.errors import ConfigError
 from zkstore.net import decoding
-from zkstore.net.file_watch import LOOK_EVERY_S, FileWatch
+from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.server.access import jaas
 
 logger = logging.getLogger(__name__)
@@ -93,7 +93,7 @@ class SaslUsers:
     async def watch(self) -> None:
         """Check the file for changes every few seconds, until cancelled."""
         while True:
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(POLL_INTERVAL_S)
             self.refresh()
 
     def refresh(self, *, even_if_unchanged: bool = False) -> None:
@@ -123,7 +123,7 @@ def read(path: Path, section: str) -> Logins:
     keys = None if modules is None else _keys(modules, path)
     users: dict[str, str] = {}
     for name, password, line in _from_lines(text, path) if modules is None else _from_jaas(modules, path):
-        if not decoding.is_sound(name + password):
+        if not decoding.is_valid(name + password):
             raise ConfigError(f"{path}:{line}: a name or password is not UTF-8; save the file as UTF-8 text")
         if users.get(name, password) != password:
             logger.warning("%s:%d: a second password for %s; this one is used", path, line, name)

@@ -64,7 +64,7 @@ class AuditEvent(NamedTuple):
     result: str = "success"
 
 
-class Done(NamedTuple):
+class FinishedWrite(NamedTuple):
     """A finished write, with a copy of the state that may change before its line is written."""
 
     proposal: Proposal
@@ -73,16 +73,16 @@ class Done(NamedTuple):
     has_failed: bool
 
 
-def done(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[Done]:
+def finished_writes(proposals: Iterable[Proposal], *, has_failed: bool = False) -> list[FinishedWrite]:
     """Select the proposals that the audit log records."""
     found = []
     for proposal in proposals:
         asker = proposal.conversation
         if isinstance(asker, ClientConnection):
             failed = has_failed or proposal.failure is not None
-            found.append(Done(proposal, asker, asker.identities, failed))
+            found.append(FinishedWrite(proposal, asker, asker.identities, failed))
         elif not has_failed and _is_end_of_session(proposal.txn):
-            found.append(Done(proposal, None, (), has_failed=False))
+            found.append(FinishedWrite(proposal, None, (), has_failed=False))
     return found
 
 
@@ -94,7 +94,7 @@ def _is_end_of_session(txn: Any) -> bool:
     return bool(txn[0] == CLOSE_SESSION or (txn[0] == DELETE and txn[1] and not txn[2]))
 
 
-def events(write: Done) -> Iterator[AuditEvent]:
+def events(write: FinishedWrite) -> Iterator[AuditEvent]:
     """Yield the events of one write, in order."""
     proposal, asker, identities, has_failed = write
     txn: Any = proposal.txn  # The txn's first field determines its type.

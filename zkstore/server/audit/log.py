@@ -24,12 +24,12 @@ from zkstore.configuration.config import Config
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, cut, on_a_line
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, escape_line, shorten
 from zkstore.model.integers import hex_text
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.server.audit.events import AuditEvent, Done, done, events
-from zkstore.storage.durable_files import make_directory, private
+from zkstore.server.audit.events import AuditEvent, FinishedWrite, events, finished_writes
+from zkstore.storage.durable_files import make_directory, owner_only_opener
 
 logger = logging.getLogger(__name__)
 
@@ -58,7 +58,7 @@ class AuditLog:
         self._file = None if path is None else _RotatingFile(path)
         self._user = _process_user()
         self._has_begun = False
-        self._queue: Queue[tuple[float, list[Done] | AuditEvent] | None] = Queue(_QUEUE_MAX)
+        self._queue: Queue[tuple[float, list[FinishedWrite] | AuditEvent] | None] = Queue(_QUEUE_MAX)
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
 
@@ -76,7 +76,7 @@ class AuditLog:
 
     def __call__(self, proposals: Sequence[Proposal], *, has_failed: bool = False) -> None:
         """Queue the lines for these finished writes."""
-        found = done(proposals, has_failed=has_failed)
+        found = finished_writes(proposals, has_failed=has_failed)
         if found:
             self._queue.put((time.time(), found))
 
@@ -115,7 +115,7 @@ class _RotatingFile(RotatingFileHandler):
         self._has_failed = self._had_failed = False
 
     def _open(self):  # type: ignore[no-untyped-def]
-        return open(self.baseFilename, self.mode, encoding=self.encoding, errors=self.errors, opener=private)
+        return open(self.baseFilename, self.mode, encoding=self.encoding, errors=self.errors, opener=owner_only_opener)
 
     def write(self, text: str) -> None:
         """Append `text`, which consists of whole lines."""
@@ -158,11 +158,11 @@ def _second(time_s: int) -> str:
 
 @lru_cache(maxsize=8)  # Small, because one key can take megabytes.
 def _users(identities: tuple[Identity, ...]) -> str:
-    return _field(",".join(cut(acls.user_name(identity)) for identity in identities))
+    return _field(",".join(shorten(acls.user_name(identity)) for identity in identities))
 
 
 def _field(text: str) -> str:
-    return on_a_line(cut(text, _FIELD_CHARACTERS_MAX))
+    return escape_line(shorten(text, _FIELD_CHARACTERS_MAX))
 
 
 def _process_user() -> str:

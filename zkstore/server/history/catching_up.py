@@ -12,13 +12,13 @@ import trio
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.paths import text_of
-from zkstore.replica.mirrors import Feed, Gap, Piece
+from zkstore.replica.mirrors import Gap, MirrorStream, Piece
 from zkstore.replica.replica import Replica
 from zkstore.server import memory
 
 if TYPE_CHECKING:
-    from zkstore.past.files import Files
-    from zkstore.past.missed import PastAcls
+    from zkstore.past.files import HistoryFiles
+    from zkstore.past.missed import AclHistory
 
 logger = logging.getLogger(__name__)
 
@@ -28,7 +28,7 @@ _AFTER_REFUSAL_S: Final = 0.01
 """The pause after a rejected resume. It makes guessing a mirror's resume ticket take over a year on average."""
 
 
-class CatchingUp:
+class MirrorCatchUp:
     """Serves one replica's mirrors from its data directory. `settle` flushes the output that has become ready."""
 
     def __init__(
@@ -37,11 +37,11 @@ class CatchingUp:
         self._replica = replica
         self._directories = data_dir, log_directory
         self._settle = settle
-        self._open: tuple[Files, PastAcls] | None = None
+        self._open: tuple[HistoryFiles, AclHistory] | None = None
         self._is_stale = False
         self._quiet_until_ms = 0
         # Unbounded, but each feed is queued at most once.
-        self._sender, self._receiver = trio.open_memory_channel[Feed](math.inf)
+        self._sender, self._receiver = trio.open_memory_channel[MirrorStream](math.inf)
         replica.mirrors.read_gap = self._sender.send_nowait
 
     def invalidate(self) -> None:
@@ -85,11 +85,11 @@ class CatchingUp:
         # Imported lazily, to keep startup fast.
         from zkstore.past import missed
         from zkstore.past.asker import HistoryAccess
-        from zkstore.past.files import Files
+        from zkstore.past.files import HistoryFiles
 
         if self._open is None:
-            files = Files(*self._directories, memory.guard, stays_open=True)
-            self._open = files, missed.PastAcls(files)
+            files = HistoryFiles(*self._directories, memory.guard, stays_open=True)
+            self._open = files, missed.AclHistory(files)
         self._open[0].close_replaced()
         replica = self._replica
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)

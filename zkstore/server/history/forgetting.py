@@ -14,18 +14,18 @@ import trio
 
 from zkstore.errors import StorageError
 from zkstore.model import forget_orders
-from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetOrder, ForgetReport
+from zkstore.model.forget_orders import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
 from zkstore.model.paths import join
 from zkstore.replica import server_writes
 from zkstore.replica.replica import Replica
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.storage.facts import LastOrder
+from zkstore.storage.facts import LastForgetRequest
 from zkstore.storage.store import Store
 from zkstore.wire.opcodes import CreateMode, Opcode
 from zkstore.wire.records import CreateRequest
 
 if TYPE_CHECKING:
-    from zkstore.storage.forgetting import Forgotten
+    from zkstore.storage.forgetting import ForgetResult
 
 logger = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ _POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 5.0
 
 
-class Forgetting:
+class ForgetWorker:
     """Executes the `forget` requests in one server's tree.
 
     Attributes:
@@ -71,7 +71,7 @@ class Forgetting:
 
     async def _execute_next(self) -> None:
         """Execute the oldest pending request. Raises StorageError."""
-        pending = forget_orders.orders(self._replica.tree, self._last.zxid)
+        pending = forget_orders.find_requests(self._replica.tree, self._last.zxid)
         # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
         old = [order for order in pending if order.zxid <= self._store.log.start.zxid]
         for order in old[-1:] or pending[:1]:
@@ -81,7 +81,7 @@ class Forgetting:
             report = ForgetReport(
                 done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
             )
-            last = LastOrder(order.zxid, order.name, forget_orders.encode_report(report))
+            last = LastForgetRequest(order.zxid, order.name, forget_orders.encode_report(report))
             await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
             self._last, self._report_s = last, 0.0
             for invalidate in self.readers:
@@ -95,16 +95,16 @@ class Forgetting:
                 done.versions,
             )
 
-    async def _execute(self, order: ForgetOrder) -> Forgotten | None:
+    async def _execute(self, order: ForgetRequest) -> ForgetResult | None:
         """Execute a request. Return None if that is not possible yet."""
         if not await self._checkpoints.write():
             return None
         done = await trio.to_thread.run_sync(self._forget, order)
         if done is None:
-            server_writes.fill(self._replica)  # Only a later txn shows that the request is committed.
+            server_writes.propose_noop(self._replica)  # Only a later txn shows that the request is committed.
         return done
 
-    def _forget(self, order: ForgetOrder) -> Forgotten | None:
+    def _forget(self, order: ForgetRequest) -> ForgetResult | None:
         from zkstore.storage.forgetting import forget  # Imported lazily: such requests are rare.
 
         with self._checkpoints.lock:

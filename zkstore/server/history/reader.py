@@ -27,40 +27,40 @@ from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.past import tree_at, walk
 from zkstore.past.asker import HistoryAccess
-from zkstore.past.clearances import Clearances, TreeThen
+from zkstore.past.clearances import CopyCheck, FullTree
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import Lookup
+from zkstore.replica.waiting import HistoryRead
 from zkstore.wire.history import NEWEST, HistoryRequest, Kind
 from zkstore.wire.jute import Reader
 from zkstore.wire.segment import Segment
 
-ANSWER_BYTES: Final = 512 << 10
+REPLY_BYTES: Final = 512 << 10
 
 
-class Question(NamedTuple):
+class HistoryQuery(NamedTuple):
     """A history request, its requester's access, and the committed zxid at its start. The size limit is approximate."""
 
     request: HistoryRequest
     access: HistoryAccess
     end_zxid: int
-    reply_bytes: int = ANSWER_BYTES
+    reply_bytes: int = REPLY_BYTES
 
 
-def question_of(replica: ReplicaState, lookup: Lookup) -> Question:
+def decode_query(replica: ReplicaState, lookup: HistoryRead) -> HistoryQuery:
     """Decode a request that is ready to run. Raises TruncatedRecordError."""
     request = HistoryRequest.decode(Reader(lookup.body))
     asker = HistoryAccess(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
-    return Question(request, asker, replica.tree.zxid, min(ANSWER_BYTES, replica.frame_bytes_max // 2))
+    return HistoryQuery(request, asker, replica.tree.zxid, min(REPLY_BYTES, replica.frame_bytes_max // 2))
 
 
 class HistoryStore(Protocol):
-    """The interface of `past.files.Files`, which the simulator also implements. Any method may raise StorageError."""
+    """The interface of `past.files.HistoryFiles`, which the simulator also implements. Any method may raise StorageError."""
 
     def newest(self, end_zxid: int) -> Source:
         """Return a source that reaches at least to `end_zxid`."""
 
     def view(self, zxid: int) -> Any:
-        """Return the `TreeThen` as of `zxid`."""
+        """Return the `FullTree` as of `zxid`."""
 
     def demand_sound(self, view: Any) -> None:
         """Raise DamageError if the data read from `view` may be incomplete."""
@@ -81,8 +81,8 @@ class HistoryReader:
     def __init__(self, store: HistoryStore, live_tree: Callable[[], Tree]) -> None:
         self._store = store
         self._tree = live_tree
-        self._clearances = Clearances(store.segments, store.demand_sound, self._live_record)
-        self._kinds: dict[int, Callable[[Question], Any]] = {
+        self._clearances = CopyCheck(store.segments, store.demand_sound, self._live_record)
+        self._kinds: dict[int, Callable[[HistoryQuery], Any]] = {
             Kind.FACTS: self._facts,
             Kind.RESOLVE: self._resolve,
             Kind.GET: self._get,
@@ -92,7 +92,7 @@ class HistoryReader:
             Kind.EVENTS: self._events,
         }
 
-    def execute(self, query: Question) -> tuple[int, bytes]:
+    def execute(self, query: HistoryQuery) -> tuple[int, bytes]:
         """Return the reply's error code (0 on success) and its body."""
         found: Any
         try:
@@ -111,7 +111,7 @@ class HistoryReader:
             code, found = BadArgumentsError.code, str(error)
         return code, msgpack.packb(found)
 
-    def _run_with_retry(self, kind: Callable[[Question], Any], query: Question) -> Any:
+    def _run_with_retry(self, kind: Callable[[HistoryQuery], Any], query: HistoryQuery) -> Any:
         try:
             return kind(query)
         except (DamageError, MovedOnError):
@@ -125,17 +125,17 @@ class HistoryReader:
     def _live_record(self, path: bytes) -> bytes | None:
         return self._tree().records.get(path)
 
-    def _view(self, query: Question) -> TreeThen:
-        view: TreeThen = self._store.view(self._zxid(query))
+    def _view(self, query: HistoryQuery) -> FullTree:
+        view: FullTree = self._store.view(self._zxid(query))
         return view
 
-    def _zxid(self, query: Question) -> int:
+    def _zxid(self, query: HistoryQuery) -> int:
         zxid, end = query.request.zxid, query.end_zxid
-        return end if zxid == NEWEST else tree_at.reached(zxid, end)
+        return end if zxid == NEWEST else tree_at.check_in_history(zxid, end)
 
     # --- one handler for each kind of request -----------------------------------------------------
 
-    def _facts(self, query: Question) -> dict[str, Any]:
+    def _facts(self, query: HistoryQuery) -> dict[str, Any]:
         facts = self._store.newest(query.end_zxid).info
         return {
             "end_zxid": query.end_zxid,
@@ -149,19 +149,19 @@ class HistoryReader:
             "sees_all": query.access.is_super,
         }
 
-    def _resolve(self, query: Question) -> int:
+    def _resolve(self, query: HistoryQuery) -> int:
         end = query.end_zxid
         return tree_at.zxid_of(query.request.text or "", end, lambda: self._store.newest(end))
 
-    def _get(self, query: Question) -> bytes:
+    def _get(self, query: HistoryQuery) -> bytes:
         return self._image(query, self._view(query))
 
-    def _image(self, query: Question, view: TreeThen) -> bytes:
+    def _image(self, query: HistoryQuery, view: FullTree) -> bytes:
         path = query.request.path or ROOT
         then = query.access.visible_record(path, view.zxid, view.get(path), self._live_record(path))
         return then[: records_.image_end(then)]
 
-    def _children(self, query: Question) -> tuple[bytes, list[bytes], bool]:
+    def _children(self, query: HistoryQuery) -> tuple[bytes, list[bytes], bool]:
         view, path = self._view(query), query.request.path or ROOT
         image = self._image(query, view)
         names: list[bytes] = []
@@ -176,7 +176,7 @@ class HistoryReader:
             size += len(name) + 5
         return image, names, False
 
-    def _slice(self, query: Question) -> dict[str, Any]:
+    def _slice(self, query: HistoryQuery) -> dict[str, Any]:
         view, asker = self._view(query), query.access
         if not self._clearances.may_copy_all(asker, view, query.end_zxid):
             raise NoAuthError(ROOT)
@@ -199,7 +199,7 @@ class HistoryReader:
             found |= {"digest": digest & DIGEST_MASK, "crc": self._store.crc_at(view), "sessions": known}
         return found
 
-    def _segments(self, query: Question) -> tuple[list[bytes], bool]:
+    def _segments(self, query: HistoryQuery) -> tuple[list[bytes], bool]:
         if not query.access.is_super:
             raise NoAuthError(ROOT)  # Segments contain session passwords.
         found: list[bytes] = []
@@ -211,13 +211,13 @@ class HistoryReader:
             size += len(segment.data)
         return found, True
 
-    def _events(self, query: Question) -> tuple[list[walk.Event], int, int]:
+    def _events(self, query: HistoryQuery) -> tuple[list[walk.Event], int, int]:
         after, end, asker = query.request.zxid, query.end_zxid, query.access
         root = query.request.path or ROOT
         hearing = None
         if not asker.is_super:
             asker.check_readable(root, self._live_record(root))
-            hearing = walk.Hearing(asker, root, self._live_record, lambda path: self._view(query).get(path))
+            hearing = walk.ForwardEventFilter(asker, root, self._live_record, lambda path: self._view(query).get(path))
         segments = self._store.segments(after, end)
         return walk.events(segments, after, end, root, hearing, query.reply_bytes)
 

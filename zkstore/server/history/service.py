@@ -13,11 +13,11 @@ from typing import Final
 import trio
 
 from zkstore.errors import MarshallingError, TruncatedRecordError
-from zkstore.past.files import Files
+from zkstore.past.files import HistoryFiles
 from zkstore.replica.replica import Replica
-from zkstore.replica.waiting import Lookup
+from zkstore.replica.waiting import HistoryRead
 from zkstore.server import memory
-from zkstore.server.history.reader import HistoryReader, Question, question_of
+from zkstore.server.history.reader import HistoryQuery, HistoryReader, decode_query
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _KEEPALIVE_INTERVAL_S: Final = 1.0
@@ -29,18 +29,18 @@ class HistoryService:
     def __init__(
         self, replica: Replica, data_dir: Path, log_directory: Path | None, settle: Callable[[], object]
     ) -> None:
-        self._reader = HistoryReader(Files(data_dir, log_directory, memory.guard), lambda: replica.tree)
+        self._reader = HistoryReader(HistoryFiles(data_dir, log_directory, memory.guard), lambda: replica.tree)
         self._replica = replica
         self._settle = settle
         self._is_stale = False
         # Unbounded, but each connection has at most one request queued.
-        self._sender, self._receiver = trio.open_memory_channel[tuple[Lookup, Question]](math.inf)
+        self._sender, self._receiver = trio.open_memory_channel[tuple[HistoryRead, HistoryQuery]](math.inf)
         replica.read_history = self.begin
 
-    def begin(self, lookup: Lookup) -> None:
+    def begin(self, lookup: HistoryRead) -> None:
         """Queue a request that is ready to run, or reject it if it is malformed."""
         try:
-            query = question_of(self._replica, lookup)
+            query = decode_query(self._replica, lookup)
         except TruncatedRecordError:
             lookup.reply(MarshallingError.code, b"")
             return
@@ -63,7 +63,7 @@ class HistoryService:
             elif lookup.is_wanted:
                 await self._serve(lookup, query)
 
-    async def _serve(self, lookup: Lookup, query: Question) -> None:
+    async def _serve(self, lookup: HistoryRead, query: HistoryQuery) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_keepalives, lookup)
             code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
@@ -71,7 +71,7 @@ class HistoryService:
         lookup.reply(code, body)
         self._settle()
 
-    async def _send_keepalives(self, lookup: Lookup) -> None:
+    async def _send_keepalives(self, lookup: HistoryRead) -> None:
         while True:
             await trio.sleep(_KEEPALIVE_INTERVAL_S)
             lookup.keep_alive()

@@ -32,11 +32,11 @@ from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.wire import versions
-from zkstore.wire.versions import Ability
+from zkstore.wire.versions import VersionSupport
 from zkstore.zab import own_lines
 from zkstore.zab.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
 from zkstore.zab.settings import DurableState, PeerSettings
-from zkstore.zones import numbered
+from zkstore.zones import with_numeric_zone
 
 logger = logging.getLogger(__name__)
 
@@ -54,14 +54,14 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     log = store.log
     ensemble = config.ensemble
     if ensemble is None:
-        member = server_alone.alone(
+        member = server_alone.standalone_member(
             replica,
             promised_epoch=log.epochs.accepted,
             adopted_epoch=log.epochs.current,
             ensemble_id=log.ensemble_id,
             version=directory_.ensemble_version(store.directory),
         )
-        note_version(store, member)
+        record_version(store, member)
         return member
     epoch = zxids.epoch_of(log.end.zxid)
     if log.ensemble_id is None and log.epochs.accepted < epoch:
@@ -72,17 +72,19 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     member = StateMachine(
         settings, ensemble.membership, state, history, replica, tail, names_members=not ensemble.is_apaches
     )
-    note_version(store, member)
+    record_version(store, member)
     if not ensemble.is_apaches:
-        _warn_if_lines_differ(own_lines.with_own_place(ensemble.membership, ensemble.server_id, member.members), member)
+        _warn_if_lines_differ(
+            own_lines.with_own_address(ensemble.membership, ensemble.server_id, member.members), member
+        )
     return member
 
 
-def begin_own(config: Config, ensemble: EnsembleConfig, store: Store, member: StateMachine) -> None:
+def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, member: StateMachine) -> None:
     """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
     settings, state = _peer_state(config, ensemble, store, member.replica.tree)
     member.take_over(settings, ensemble.membership, state, CatchUpLog(store.log, logger.error))
-    note_version(store, member)
+    record_version(store, member)
 
 
 def _peer_state(
@@ -99,7 +101,7 @@ def _peer_state(
         sync_limit=ensemble.sync_limit,
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
-        ability=Ability(versions.SPOKEN, ensemble.holds_version),
+        ability=VersionSupport(versions.SUPPORTED, ensemble.holds_version),
     )
     state = DurableState(
         promised_epoch=log.epochs.accepted,
@@ -113,7 +115,7 @@ def _peer_state(
     return settings, state
 
 
-def note_version(store: Store, member: StateMachine, *, is_ending: bool = False) -> None:
+def record_version(store: Store, member: StateMachine, *, is_ending: bool = False) -> None:
     """Record the ensemble's current or pending version in the data directory, where older releases check it.
 
     If the server `is_ending`, its checkpoint must be fully up to date.
@@ -128,7 +130,7 @@ def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log) -> Membershi
     named, members_crc = ensemble.membership, ensemble.membership.members_crc
     agreed = members_in(tree) if log.ensemble_id else None
     if agreed is not None:
-        named = own_lines.with_own_place(named, ensemble.server_id, agreed)
+        named = own_lines.with_own_address(named, ensemble.server_id, agreed)
         if agreed.has_same_members(named):
             log.set_overridden_members_crc(members_crc)
     return None if log.overridden_members_crc == members_crc else named
@@ -164,7 +166,7 @@ def open_store(
     if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
         return _open_and_recover(config)
     directory = directory_.locate(config.data_dir, config.data_log_dir)
-    set_aside = quarantine.unfinished(directory)
+    set_aside = quarantine.resume(directory)
     if set_aside is None:
         try:
             return _open_twice(config)
@@ -207,7 +209,7 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
         history_bytes_max=_history_budget(config),
         snapshots_kept=config.snapshots_kept,
     )
-    transfer_drafts.remove_left(config.data_dir)
+    transfer_drafts.remove_leftovers(config.data_dir)
     try:
         return store, _recover(config, store)
     except StorageError:
@@ -250,7 +252,7 @@ def open_peer_port(ensemble: EnsembleConfig, me: Member, old: Sequence[Listener]
     """
     here = {listener.address: listener for listener in old}
     listeners: list[Listener] = []
-    for host, port in network_interfaces.to_listen_at(ensemble.listen_addresses(me), ensemble.other_hosts):
+    for host, port in network_interfaces.bind_addresses(ensemble.listen_addresses(me), ensemble.other_hosts):
         if (host, port) in here:
             listeners.append(here[host, port])
             continue
@@ -305,7 +307,7 @@ def _is_open(address: PeerAddress) -> bool:
     if address.host in WILDCARDS:  # A wildcard address would reach this machine.
         return False
     try:
-        socket.create_connection((numbered(address.host), address.peer_port), _CONNECT_TIMEOUT_S).close()
+        socket.create_connection((with_numeric_zone(address.host), address.peer_port), _CONNECT_TIMEOUT_S).close()
     except OSError:
         return False
     return True

@@ -21,7 +21,7 @@ from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
 from zkstore.server import memory
 from zkstore.storage import former_history
-from zkstore.storage.image import Counts
+from zkstore.storage.image import TreeCounts
 from zkstore.storage.store import Store
 from zkstore.summary import Summary
 
@@ -193,7 +193,7 @@ class Checkpoints:
             return False
         failpoints.hit("checkpoints.captured")
         capture = self._tree.begin_capture()
-        counts = Counts(capture.tree_znodes, capture.tree_data_bytes, capture.tree_ephemerals)
+        counts = TreeCounts(capture.tree_znodes, capture.tree_data_bytes, capture.tree_ephemerals)
         in_thread = trio.to_thread.run_sync
         try:
             await in_thread(self._store.begin_checkpoint)
@@ -236,7 +236,7 @@ class Checkpoints:
         self._log_bytes_at_checkpoint = self._store.log.used_bytes()
         # Release memory only when idle. Under load, the next checkpoint reuses it.
         if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_stopping:
-            await in_thread(memory.give_back)
+            await in_thread(memory.release_free_memory)
         return True
 
     async def _await_log(self, zxid: int) -> None:

@@ -95,7 +95,7 @@ class NoPeers:
         pass
 
 
-class Attempts:
+class AttemptLog:
     """Logs a server's repeated attempts to find a leader, suppressing duplicates.
 
     A leader that rejects this server does so on every attempt, and the reason must not get lost among repeated lines.

@@ -76,8 +76,8 @@ class Disk:
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
         self._writer = Writer(store, tree_lock)
-        self.deferred = OwedSegments(self._writer.execute)
-        self._latency = Pace()
+        self.deferred = DeferredSegments(self._writer.execute)
+        self._latency = SyncLatency()
         self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
@@ -230,7 +230,7 @@ class Disk:
         return reports
 
 
-class Pace:
+class SyncLatency:
     """Tracks recent commit latency, to decide whether the event loop may write to the disk inline.
 
     On a fast disk, handing a commit to a thread costs more CPU than waiting for it, because the GIL changes hands
@@ -259,7 +259,7 @@ class Pace:
             self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
 
-class OwedSegments:
+class DeferredSegments:
     """Segments that were reported before they are on this disk. The loop adds them, and the thread writes them.
 
     While the disk is full they stay in memory, up to a limit, and clients are still served. If a crash loses them, the

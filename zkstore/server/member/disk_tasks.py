@@ -14,24 +14,24 @@ from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.model.tree import SessionRecord
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.directory import reached
-from zkstore.storage.durable_files import memory_gone
+from zkstore.storage.directory import read_version_state
+from zkstore.storage.durable_files import out_of_memory
 from zkstore.storage.facts import Epochs
-from zkstore.storage.image import Mark
+from zkstore.storage.image import ImageMark
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
-    Cut,
     DiskEffect,
-    GoOver,
     Install,
     InstallAll,
     InstallBegin,
     InstallRows,
     Promise,
+    SetEnsembleId,
+    SetEnsembleVersion,
+    TruncateLog,
 )
 
 
@@ -39,22 +39,22 @@ class Probe(NamedTuple):
     """A write that changes nothing, to test whether the disk accepts writes again."""
 
 
-class Overrule(NamedTuple):
+class MarkLinesOutdated(NamedTuple):
     """Records that the server lines with this `Membership.members_crc` are outdated. See `zab.own_lines`."""
 
     members_crc: int
 
 
-class Settle(NamedTuple):
+class MarkEpochSettled(NamedTuple):
     """Records that this epoch's leader sends only committed txns. See `Log.committed_epoch`."""
 
     epoch: int
 
 
-Memo: TypeAlias = Overrule | Settle
+MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled
 """Tasks that record metadata. Nothing waits for them."""
 
-Task: TypeAlias = DiskEffect | Probe | Memo | GoOver
+Task: TypeAlias = DiskEffect | Probe | MetadataTask | SetEnsembleVersion
 
 
 @dataclass(slots=True)
@@ -81,7 +81,7 @@ class Writer:
     `tree_lock` is held while an incoming snapshot replaces the store's checkpoint. Code that writes or copies the
     checkpoint holds it too.
 
-    A `GoOver` must be recorded before anything that follows it. If a full disk prevented that, the next task records it
+    A `SetEnsembleVersion` must be recorded before anything that follows it. If a full disk prevented that, the next task records it
     first, or fails.
 
     Attributes:
@@ -94,14 +94,14 @@ class Writer:
         self._store = store
         self._tree_lock = tree_lock
         self._incoming: tuple[InstallBegin, Checkpoint] | None = None
-        self._pending_version: GoOver | None = None
+        self._pending_version: SetEnsembleVersion | None = None
 
     def execute(self, tasks: Sequence[Task]) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_s = time.perf_counter()
         recovered: Recovered | None = None
         try:
-            if self._pending_version is not None and not isinstance(tasks[0], Memo | GoOver):
+            if self._pending_version is not None and not isinstance(tasks[0], MetadataTask | SetEnsembleVersion):
                 self._record_version()
             if type(tasks[0]) is Append:
                 failpoints.hit("write.before_append")
@@ -112,7 +112,7 @@ class Writer:
             # A full disk leaves the log unchanged, and an incoming snapshot with a bad digest has replaced nothing.
             return [TaskReport(tasks[0], error, is_fatal=self._is_fatal(tasks[0], error))]
         except MemoryError:
-            return [TaskReport(tasks[0], memory_gone(self._store.directory.root), is_fatal=True)]
+            return [TaskReport(tasks[0], out_of_memory(self._store.directory.root), is_fatal=True)]
         took_ms = (time.perf_counter() - started_s) * 1000
         return [TaskReport(task, None, False, recovered, took_ms) for task in tasks]
 
@@ -141,10 +141,10 @@ class Writer:
                 if task.settles:
                     log.set_committed_epoch(task.epoch)
                 failpoints.hit("discovery.adopt.after")
-            case Belong():
+            case SetEnsembleId():
                 failpoints.hit("discovery.belong")
                 log.set_ensemble_id(task.ensemble_id)
-            case Cut():
+            case TruncateLog():
                 failpoints.hit("sync.cut.before")
                 log.truncate_after(task.zxid)
             case InstallBegin():
@@ -161,13 +161,13 @@ class Writer:
                 return self._install(task)
             case Probe():
                 log.set_epochs(log.epochs)
-            case Overrule():
+            case MarkLinesOutdated():
                 with suppress(StorageError):  # The next required write will report the error.
                     log.set_overridden_members_crc(task.members_crc)
-            case Settle():
+            case MarkEpochSettled():
                 with suppress(StorageError):  # Only tools that inspect the directory need this value.
                     log.set_committed_epoch(task.epoch)
-            case GoOver():
+            case SetEnsembleVersion():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.
                     self._record_version()
@@ -187,7 +187,7 @@ class Writer:
             self._store.set_version(*wanted)
             self._pending_version = None
         except StorageError:
-            known = reached(self._store.directory)
+            known = read_version_state(self._store.directory)
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
                 raise
 
@@ -195,7 +195,7 @@ class Writer:
         assert self._incoming is not None, "the end of no tree"
         begin, incoming = self._incoming
         sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in task.sessions}
-        incoming.finish(Mark(begin.zxid, begin.digest, begin.crc, restarts_log=True), sessions)
+        incoming.finish(ImageMark(begin.zxid, begin.digest, begin.crc, restarts_log=True), sessions)
         make_room, self.free_tree = self.free_tree, None
         if make_room is not None:
             self._incoming = None
@@ -208,7 +208,7 @@ class Writer:
         with suppress(ConfigError):  # An observed Apache ensemble may have a configuration that zkstore cannot parse.
             members = members_in(loaded[0])
         if members is not None:
-            self._store.set_version(max(members.ensemble_version, reached(self._store.directory).version))
+            self._store.set_version(max(members.ensemble_version, read_version_state(self._store.directory).version))
         with self._tree_lock:
             self._incoming = None
             failpoints.hit("incoming.before_install")

@@ -23,22 +23,22 @@ from zkstore.server import memory
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.companions import Peers
 from zkstore.server.member.disk import Disk
-from zkstore.server.member.disk_tasks import Memo, Overrule, Probe, Settle, Task, TaskReport
+from zkstore.server.member.disk_tasks import MarkEpochSettled, MarkLinesOutdated, MetadataTask, Probe, Task, TaskReport
 from zkstore.storage.store import Store
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
-    Cut,
     DiskEffect,
-    GoOver,
     Install,
     InstallAll,
     InstallBegin,
     InstallRows,
-    Note,
+    LogLine,
     Promise,
+    SetEnsembleId,
+    SetEnsembleVersion,
     Stop,
+    TruncateLog,
 )
 
 logger = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ _TREE_BYTES_MIN: Final = 1 << 20
 _PROBE_EVERY_MS: Final = 2_000
 _ERROR_LOG_INTERVAL_MS: Final = 10_000
 
-_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, Overrule, Settle, GoOver})
+_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, MarkLinesOutdated, MarkEpochSettled, SetEnsembleVersion})
 """Tasks that are not reported through `StateMachine.on_disk_done`. Nothing waits for the last three."""
 
 
@@ -94,13 +94,13 @@ class Host:
         self._probe_at_ms: int | None = None
         self._is_failing = False
         self._next_error_log_ms = 0
-        on_disk = (Append, Promise, Adopt, Belong, Cut, InstallAll, GoOver)
+        on_disk = (Append, Promise, Adopt, SetEnsembleId, TruncateLog, InstallAll, SetEnsembleVersion)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
             **dict.fromkeys(on_disk, self._disk_tasks.append),
             InstallBegin: self._install_begin,
             InstallRows: self._install_rows,
             Install: self._install,
-            Note: lambda effect: logger.info("%s", effect.text),
+            LogLine: lambda effect: logger.info("%s", effect.text),
             Stop: self._stop,
         }
         self.set_peers(peers)
@@ -116,7 +116,7 @@ class Host:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
 
-    def record(self, task: Memo) -> None:
+    def record(self, task: MetadataTask) -> None:
         """Have the disk store metadata, without waiting for it."""
         self.disk.submit([task])
 
@@ -170,7 +170,7 @@ class Host:
     def _install_rows(self, effect: InstallRows) -> None:
         if self.headroom_bytes is not None:
             size = sum([len(path) + len(record) for path, record in effect.rows])
-            self._incoming_bytes += memory.weight_bytes(size, len(effect.rows))
+            self._incoming_bytes += memory.estimate_bytes(size, len(effect.rows))
         self._disk_tasks.append(effect)
 
     def _install(self, effect: Install) -> None:
@@ -178,12 +178,12 @@ class Host:
         if self.headroom_bytes is not None and self._incoming_bytes > self.headroom_bytes and self._is_worth_emptying():
             logger.info("the leader's tree does not fit into memory beside this server's, which is dropped first")
             self._replica.set_tree_readable(False)
-            self.disk.before_load(partial(memory.empty, self._replica.tree))
+            self.disk.before_load(partial(memory.free_tree, self._replica.tree))
         self._disk_tasks.append(effect)
 
     def _is_worth_emptying(self) -> bool:
         tree = self._replica.tree
-        return memory.weight_bytes(tree.data_bytes, len(tree.records)) > _TREE_BYTES_MIN
+        return memory.estimate_bytes(tree.data_bytes, len(tree.records)) > _TREE_BYTES_MIN
 
     def _stop(self, effect: Stop) -> None:
         raise InvariantError(effect.invariant, effect.zxid, effect.text)
@@ -234,7 +234,7 @@ class Host:
         self.disk.before_load(None)
         self._replica.set_tree_readable(True)
         self._is_failing = True
-        if not isinstance(report.task, Probe | Memo | GoOver):
+        if not isinstance(report.task, Probe | MetadataTask | SetEnsembleVersion):
             self._checkpoints.resume(self._replica.tree)
             self._member.on_disk_failed(report.task, isinstance(error, DiskFullError), str(error))
         now_ms = self._replica.now_ms

@@ -16,11 +16,11 @@ from typing import Final
 
 import trio
 
-from zkstore.apache.interpreter import Interpreter
-from zkstore.apache.quorum_login import QuorumLogin
+from zkstore.apache.interpreter import LeaderAdapter
+from zkstore.apache.quorum_login import QuorumAuth
 from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.errors import ConfigError
-from zkstore.net.apache_link import ApacheLink, Failure, NoLeaderError, Proof, find_leader
+from zkstore.net.apache_link import ApacheLink, Failure, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.certificates import Certificates
 from zkstore.net.peers.dials import Dialler
 from zkstore.replica.leading.reconfig import members_in
@@ -36,7 +36,7 @@ _RESPONSE_BYTES_MAX: Final = 1 << 14
 _PROBE_INTERVAL_S: Final = 60.0
 """How often a port is probed. Each probe that a server does not understand adds a line to its log."""
 
-ALONE: Final = (
+STANDALONE_ADVICE: Final = (
     "A standalone server cannot be observed: give it a server.1 line and standaloneEnabled=false and restart"
     " it, or copy its data with `zkstore import`"
 )
@@ -46,7 +46,7 @@ _UNREACHABLE_ADVICE: Final = (
     (
         "refused",
         "Only a leader listens at its quorum port, so name all voters, and check that they run and have a leader."
-        f" {ALONE}",
+        f" {STANDALONE_ADVICE}",
     ),
     ("no answer|unreachable|no route", "Check that the host is up, and that no firewall or container hides this port"),
     ("name|label", "Check the spelling of the host, or give its IP address"),
@@ -78,7 +78,7 @@ class LeaderSearch:
         self._warn = warn
         self._findings: dict[str, tuple[float, tuple[str, str] | None]] = {}
 
-    async def find(self, interpreted: Callable[[], Interpreter], *, has_served: bool) -> ApacheLink | None:
+    async def find(self, interpreted: Callable[[], LeaderAdapter], *, has_served: bool) -> ApacheLink | None:
         """Return a link to the leader, or None. `has_served` means that this server was admitted before."""
         failures: list[Failure] = []
         for servers in (self._config.others, self._unconfigured_voters()):
@@ -119,7 +119,7 @@ class LeaderSearch:
         """Probe the port until a response identifies it. Skip SASL and TLS if they are configured here."""
         if finding := _client_port(await _probe(dialler, b"srvr")) or _election_port(await _probe(dialler, _VOTE)):
             return finding
-        login = QuorumLogin("", "", "").outgoing
+        login = QuorumAuth("", "", "").outgoing
         if self._config.login is None and (await _probe(dialler, login)).startswith(login[:8]):
             return (
                 "it wants a SASL log-in (quorum.auth.enableSasl)",
@@ -151,15 +151,17 @@ class LeaderSearch:
             if member.is_voter and configured.isdisjoint(address[:2] for address in member.addresses)
         ]
 
-    def _proof(self, *, has_served: bool) -> Proof:
+    def _proof(self, *, has_served: bool) -> QuorumCredentials:
         login = None if self._config.login is None else self._new_login
         if self._certificates is None:
-            return Proof(login=login, were_accepted=has_served)
-        return Proof(self._certificates.dialling_context, self._certificates.checks_names, login, has_served)
+            return QuorumCredentials(login=login, were_accepted=has_served)
+        return QuorumCredentials(
+            self._certificates.dialling_context, self._certificates.checks_names, login, has_served
+        )
 
-    def _new_login(self) -> QuorumLogin:
+    def _new_login(self) -> QuorumAuth:
         assert self._config.login is not None, "nobody logs in"
-        return QuorumLogin(*self._config.login, secrets.token_hex(_NONCE_BYTES))
+        return QuorumAuth(*self._config.login, secrets.token_hex(_NONCE_BYTES))
 
 
 async def _probe(dialler: Dialler, query: bytes) -> bytes:
@@ -182,7 +184,7 @@ def _client_port(response: bytes) -> tuple[str, str] | None:
             "Only Apache ZooKeeper can be observed; to add a server to zkstore, see `zkstore manual ensemble`",
         )
     if b"Mode: standalone" in response:
-        return "this is the port for clients of a standalone ZooKeeper", ALONE
+        return "this is the port for clients of a standalone ZooKeeper", STANDALONE_ADVICE
     if re.match(rb"Zookeeper version|This ZooKeeper instance|srvr is not executed", response):
         return "this is ZooKeeper's port for clients", _QUORUM_PORT
     return None

@@ -32,7 +32,7 @@ _CLIENT: Final = ("clientPort", "clientPortAddress")
 _SECURE_CLIENT: Final = ("secureClientPort", "secureClientPortAddress")
 
 
-class MemberFiles:
+class DynamicConfigFiles:
     """One server's dynamic configuration files. `update` may be called at any time, and `run` does the writing."""
 
     def __init__(self, config_file: Path, server_id: int, named: Membership) -> None:

@@ -19,15 +19,15 @@ from zkstore.net.peers.snapshot_pump import send_snapshot
 from zkstore.replica.member import StateMachine
 from zkstore.server.access import peer_access
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import MODES, Attempts
+from zkstore.server.member.companions import MODES, AttemptLog
 from zkstore.server.member.disk_tasks import Task
-from zkstore.server.member.member_files import MemberFiles
+from zkstore.server.member.member_files import DynamicConfigFiles
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.member.roster import PeerAddresses
-from zkstore.storage.snapshots import Outgoing
+from zkstore.storage.snapshots import OutgoingSnapshot
 from zkstore.storage.store import Store
 from zkstore.wire.messages import LEADING, LOOKING, SNAPSHOT_BEGIN, SnapshotBegin
-from zkstore.zab.effects import Append, Dial, Follow, Gossip, HangUp, Lead, Look, Note, Send, SendSnapshot
+from zkstore.zab.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 from zkstore.zab.membership import Member
 
 logger = logging.getLogger(__name__)
@@ -78,9 +78,9 @@ class EnsemblePeers:
         self._replica = member.replica
         self._dispatch = dispatch
         self._nursery: trio.Nursery | None = None
-        self._snapshots = TreeSender(store, checkpoints, self.links)
+        self._snapshots = SnapshotSender(store, checkpoints, self.links)
         path = config.config_file
-        self._files = None if path is None else MemberFiles(path, config.server_id, config.membership)
+        self._files = None if path is None else DynamicConfigFiles(path, config.server_id, config.membership)
         self._addresses = PeerAddresses(
             self._peer,
             self.links,
@@ -91,7 +91,7 @@ class EnsemblePeers:
         )
         self._leader_link = 0
         self._is_paused = self._is_resigning = False
-        self._attempts = Attempts(logger)
+        self._attempts = AttemptLog(logger)
         self._warn_at_ms: int | None = None
         self._has_served = True
         self._last_failure = ""
@@ -105,8 +105,8 @@ class EnsemblePeers:
             Gossip: self._gossip,
             Dial: self._dial,
             Send: lambda effect: self.links.send(effect.link, effect.message),
-            HangUp: lambda effect: self.links.hang_up(effect.link, effect.reason),
-            Note: self._note,
+            CloseLink: lambda effect: self.links.hang_up(effect.link, effect.reason),
+            LogLine: self._note,
             SendSnapshot: self._begin_snapshot,
             Lead: self._lead,
             Follow: self._follow,
@@ -204,7 +204,7 @@ class EnsemblePeers:
 
     # --- role changes -----------------------------------------------------------------------------
 
-    def _note(self, effect: Note) -> None:
+    def _note(self, effect: LogLine) -> None:
         if self._peer.role == LOOKING:
             self._attempts.info(effect.text)
         else:
@@ -256,7 +256,7 @@ class EnsemblePeers:
         return "all voters can be reached, but they have not agreed on a leader"
 
 
-class TreeSender:
+class SnapshotSender:
     """Sends the newest snapshot to learners that are too far behind, concurrently. It takes a new one if needed."""
 
     def __init__(self, store: Store, checkpoints: Checkpoints, links: PeerLinks) -> None:
@@ -294,7 +294,7 @@ class TreeSender:
         logger.info("sent the tree as of zxid %#x in %.1f s", mark.zxid, trio.current_time() - began_s)
         return mark.zxid, mark.crc
 
-    async def _open(self, least_zxid: int) -> Outgoing | None:
+    async def _open(self, least_zxid: int) -> OutgoingSnapshot | None:
         """Open the newest snapshot, or return None if it is older than `least_zxid`. Raises DamageError."""
         async with self._opening:
             outgoing = await trio.to_thread.run_sync(self._store.open_outgoing)

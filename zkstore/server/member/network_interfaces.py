@@ -18,7 +18,7 @@ from typing import NamedTuple
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.net.peers.dials import SocketAddress, reason, socket_addresses
 from zkstore.zab.membership import WILDCARDS
-from zkstore.zab.wildcard_hosts import is_place
+from zkstore.zab.wildcard_hosts import is_routable
 
 logger = logging.getLogger(__name__)
 
@@ -30,11 +30,11 @@ class Interfaces(NamedTuple):
     remark: str = ""
 
 
-def to_listen_at(places: Iterable[tuple[str, int]], others: Collection[str]) -> list[tuple[str, int]]:
+def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -> list[tuple[str, int]]:
     """Return the addresses to bind for the (host, port) pairs. A port binds all interfaces or specific ones."""
     by_port: dict[int, dict[str, None]] = {}
     for host, port in places:
-        interfaces = meant(host, others)
+        interfaces = interfaces_for(host, others)
         if interfaces.remark:
             logger.info("%s: port %d is open for other servers at all interfaces", interfaces.remark, port)
         by_port.setdefault(port, {}).update(dict.fromkeys(interfaces.addresses))
@@ -51,13 +51,13 @@ def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str
     If the other servers know this server by that name (`own`), remote clients use it too, and it is resolved as for the
     peer port. Any other host is an interface that the operator chose, and is used as is.
     """
-    if host not in own or not is_place(host):
+    if host not in own or not is_routable(host):
         return host
-    addresses = meant(host, others).addresses
-    return next(filter(is_place, addresses), addresses[0])
+    addresses = interfaces_for(host, others).addresses
+    return next(filter(is_routable, addresses), addresses[0])
 
 
-def meant(host: str, others: Iterable[str]) -> Interfaces:
+def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
     """Return the interfaces for `host`, given the other servers' hosts. This may block on a DNS lookup."""
     if host in WILDCARDS:
         return Interfaces((ALL_INTERFACES,))

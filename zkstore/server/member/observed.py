@@ -2,7 +2,7 @@
 
 Only ZooKeeper's leader listens on its quorum port, and it admits any server that claims to be an observer. So this
 server dials all voters, and the one that responds is the leader. The member is then fed a finished election in which
-every voter names that leader. It joins and syncs as usual, through an `Interpreter`.
+every voter names that leader. It joins and syncs as usual, through an `LeaderAdapter`.
 
 The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
@@ -19,10 +19,16 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from zkstore.apache.arrival import Arrival
+from zkstore.apache.arrival import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
-from zkstore.apache.interpreter import Arriving, DoubtfulLeaderError, Interpreter, StrangerError, TakenNumberError
-from zkstore.apache.same_ensemble import holds_something, refuse_stranger
+from zkstore.apache.interpreter import (
+    ForeignEnsembleError,
+    LeaderAdapter,
+    ReceivedSnapshot,
+    ServerIdTakenError,
+    StaleLeaderError,
+)
+from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
 from zkstore.configuration.ensemble_config import EnsembleConfig
 from zkstore.configuration.observed_ensemble import another_id
 from zkstore.errors import DamageError, PeerMessageError, ProtocolError, StorageError
@@ -34,12 +40,12 @@ from zkstore.net.peer_stream import PeerStream
 from zkstore.net.peers.dials import Backoff
 from zkstore.replica.member import StateMachine
 from zkstore.server.member.checkpoints import Checkpoints
-from zkstore.server.member.companions import Attempts
-from zkstore.server.member.disk_tasks import Settle, Task
+from zkstore.server.member.companions import AttemptLog
+from zkstore.server.member.disk_tasks import MarkEpochSettled, Task
 from zkstore.server.member.leader_search import LeaderSearch
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.wire.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOOKING, VOTE, Vote
-from zkstore.zab.effects import Dial, Follow, Gossip, HangUp, Lead, Look, Note, Send, SendSnapshot
+from zkstore.zab.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 
 logger = logging.getLogger(__name__)
 
@@ -78,7 +84,7 @@ class TakeoverHooks(Protocol):
     def on_synced(self, leader: str, epoch: int) -> None:
         """Called when this server is in sync with the leader at that address."""
 
-    def on_progress(self, interpreter: Interpreter) -> None:
+    def on_progress(self, interpreter: LeaderAdapter) -> None:
         """Called when the leader has sent something, or this server's disk has written something."""
 
     def keeps_zxid(self, epoch: int) -> int:
@@ -98,7 +104,7 @@ class ApachePeers:
         config: EnsembleConfig,
         *,
         dispatch: Callable[[Callable[[], None]], None],
-        record: Callable[[Settle], None],
+        record: Callable[[MarkEpochSettled], None],
         certificates: Certificates | None = None,
         takeover: TakeoverHooks | None = None,
     ) -> None:
@@ -118,10 +124,10 @@ class ApachePeers:
         self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
         self._dispatch = dispatch
         self._record = record
-        self._attempts = Attempts(logger)
+        self._attempts = AttemptLog(logger)
         self._search = LeaderSearch(config, member.replica, certificates, self._attempts.warn)
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
-        self._interpreter: Interpreter | None = None
+        self._interpreter: LeaderAdapter | None = None
         self._link: int | None = None
         self._scope: trio.CancelScope | None = None
         self._reason = self._leader = ""
@@ -138,8 +144,8 @@ class ApachePeers:
             Gossip: lambda effect: None,
             Dial: self._dial,
             Send: self._send,
-            HangUp: self._hang_up,
-            Note: lambda effect: self._attempts.info(effect.text),
+            CloseLink: self._hang_up,
+            LogLine: lambda effect: self._attempts.info(effect.text),
             SendSnapshot: self._unexpected,
             Lead: self._unexpected,
             Follow: self._follow,
@@ -179,8 +185,8 @@ class ApachePeers:
                 await trio.sleep(_SNAPSHOT_RETRY_S)
             await trio.sleep(pause.next_s())
 
-    def _new_interpreter(self) -> Interpreter:
-        return Interpreter(
+    def _new_interpreter(self) -> LeaderAdapter:
+        return LeaderAdapter(
             self._replica,
             self._observer_id,
             self._fresh_id,
@@ -234,21 +240,21 @@ class ApachePeers:
 
     def _fail(self, error: ProtocolError) -> None:
         """Handle a message from the leader that conflicts with this server's state."""
-        if isinstance(error, StrangerError):
+        if isinstance(error, ForeignEnsembleError):
             self._attempts.warn(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
             self._end("")  # No reason, so that it is not logged again on every attempt.
             return
         self._end(str(error))
-        if isinstance(error, TakenNumberError) and self._interpreter is not None:
+        if isinstance(error, ServerIdTakenError) and self._interpreter is not None:
             self._observer_id = another_id(self._interpreter.members)
-        elif not isinstance(error, DoubtfulLeaderError):
+        elif not isinstance(error, StaleLeaderError):
             self._wants_snapshot = True
 
     async def _simulate_election(self, link: ApacheLink) -> None:
         """Feed the member votes from all voters until it dials their leader. It may be waiting for its disk."""
         epoch, promised = link.interpreter.epoch, self._member.peer.promised_epoch
         if epoch < promised:
-            self._fail(StrangerError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
+            self._fail(ForeignEnsembleError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
             return
         voters = self._member.peer.config.voters
         for number in range(1, _VOTES_MAX):
@@ -283,7 +289,7 @@ class ApachePeers:
 
     # --- between the member and its leader --------------------------------------------------------
 
-    def _on_data(self, nursery: trio.Nursery, interpreter: Interpreter, data: bytes) -> None:
+    def _on_data(self, nursery: trio.Nursery, interpreter: LeaderAdapter, data: bytes) -> None:
         try:
             interpreter.feed(data)
         except ProtocolError as error:
@@ -337,7 +343,7 @@ class ApachePeers:
                 self._fail(error)
             self._deliver()
 
-    def _hang_up(self, effect: HangUp) -> None:
+    def _hang_up(self, effect: CloseLink) -> None:
         if effect.link == self._link:
             self._link = None
             # The member hung up because its disk is full.
@@ -347,13 +353,13 @@ class ApachePeers:
     def _unexpected(self, effect: object) -> None:
         raise AssertionError(f"an observer was asked for {effect!r:.80}")
 
-    async def _install_snapshot(self, arriving: Arriving) -> None:
+    async def _install_snapshot(self, arriving: ReceivedSnapshot) -> None:
         """Convert and install a snapshot from the leader, while the link keeps running."""
         in_thread = trio.to_thread.run_sync
         self._is_installing = True
         try:
             is_known = self.serving.is_set()  # This process has already synced with the ensemble.
-            await in_thread(partial(refuse_stranger, self._replica.tree, arriving, is_known=is_known))
+            await in_thread(partial(check_same_ensemble, self._replica.tree, arriving, is_known=is_known))
             arrival = await in_thread(_convert_snapshot, arriving)
             await self._save_history()
         except PeerMessageError as error:
@@ -386,7 +392,7 @@ class ApachePeers:
     async def _save_history(self) -> None:
         """Save the history in a separate directory, since the snapshot will not continue it. Raises StorageError."""
         tree = self._replica.tree
-        if not counter_of(tree.zxid) and not holds_something(tree):
+        if not counter_of(tree.zxid) and not has_user_znodes(tree):
             return  # Nothing was written yet.
         kept = await self._checkpoints.copy_history()
         logger.warning(
@@ -407,7 +413,7 @@ class ApachePeers:
             self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
         self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
-        self._record(Settle(effect.epoch if self._takeover is None else _NEVER_SETTLED))
+        self._record(MarkEpochSettled(effect.epoch if self._takeover is None else _NEVER_SETTLED))
         self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
 
@@ -418,7 +424,7 @@ class ApachePeers:
     def send(self, disk_tasks: Sequence[Task]) -> None:
         self._flush()
 
-    def _log_differences(self, arrival: Arrival) -> None:
+    def _log_differences(self, arrival: ConvertedSnapshot) -> None:
         """Log which znodes differ from the leader's snapshot."""
         paths = arrival.differing(self._replica.tree.records)
         logger.error(
@@ -445,10 +451,10 @@ class ApachePeers:
             self._end("the trees differ, so this server fetches the leader's whole tree again")
 
 
-def _convert_snapshot(arriving: Arriving) -> Arrival:
+def _convert_snapshot(arriving: ReceivedSnapshot) -> ConvertedSnapshot:
     """Convert a snapshot. Raises PeerMessageError if it is inconsistent, as old ZooKeeper bugs can leave it."""
     try:
-        return Arrival(arriving)
+        return ConvertedSnapshot(arriving)
     except DamageError as error:
         raise PeerMessageError(f"the leader's tree cannot be used: {error}") from error
 

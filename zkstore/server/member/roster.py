@@ -12,7 +12,7 @@ from zkstore.server.member import boot
 from zkstore.zab.membership import Member, Membership, PeerAddress
 from zkstore.zab.own_lines import Addresses
 from zkstore.zab.peer import Peer
-from zkstore.zab.wildcard_hosts import addresses_in, is_place, names_place, with_addresses
+from zkstore.zab.wildcard_hosts import has_routable_address, is_routable, parse_addresses, with_addresses
 
 logger = logging.getLogger(__name__)
 
@@ -85,17 +85,17 @@ class PeerAddresses:
 
     def _learn_own_line(self, line: str) -> None:
         """Record the address at which another server says that it reaches this one."""
-        addresses = addresses_in(line)
+        addresses = parse_addresses(line)
         if addresses:
             self._peer.set_own_addresses(addresses)
 
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
         """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""
-        configured = {line.server_id: line for line in self._config.others if names_place(line)}
+        configured = {line.server_id: line for line in self._config.others if has_routable_address(line)}
         return {
             server_id: (
                 found
-                if server_id not in configured or any(is_place(host) for host, _ in found)
+                if server_id not in configured or any(is_routable(host) for host, _ in found)
                 else [(each.host, each.peer_port) for each in configured[server_id].addresses]
             )
             for server_id, found in addresses.items()

@@ -10,7 +10,7 @@ from math import isnan
 from typing import Final, NamedTuple
 
 from zkstore.server.metrics.metric import Metric, Scrape, Source, Value
-from zkstore.server.metrics.table import FIRST_PLACE_ON_PAGE, MNTR_LINES, SECTIONS, SETTINGS
+from zkstore.server.metrics.table import FIRST_PLACE_IN_WEB_UI, MNTR_LINES, SECTIONS, SETTINGS
 from zkstore.server.view import ServerView
 from zkstore.summary import Summary
 from zkstore.version import ZOOKEEPER_VERSION
@@ -66,9 +66,9 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
     return figures
 
 
-def for_page(view: ServerView) -> dict[str, int | float]:
+def for_web_ui(view: ServerView) -> dict[str, int | float]:
     """Return the metrics for the web UI, under their mntr names."""
-    return dict(_placed_lines(Scrape(view), FIRST_PLACE_ON_PAGE))
+    return dict(_placed_lines(Scrape(view), FIRST_PLACE_IN_WEB_UI))
 
 
 def measured(server: Scrape, metrics: Iterable[Metric] = _ALL) -> Iterator[tuple[Metric, Mapping[str, Value]]]:

@@ -28,7 +28,7 @@ from zkstore.server.metrics.metric import (
 )
 from zkstore.summary import Summary
 from zkstore.wire.opcodes import Opcode
-from zkstore.wire.versions import SPOKEN_BEFORE
+from zkstore.wire.versions import SUPPORTED_BY_0_1
 
 _DIGEST_MASK: Final = (1 << 48) - 1  # A float represents 48 bits exactly, and that is enough to rule out collisions.
 
@@ -120,7 +120,7 @@ def _history_seconds(server: Scrape) -> Value | None:
 
 
 def _can_go_back(server: Scrape) -> Value:
-    return int(server.member.members.ensemble_version <= SPOKEN_BEFORE.most and not server.tree.overflowed)
+    return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
 
 # The formatter would give each argument a line of its own, and the table would be twice as long.
@@ -500,7 +500,7 @@ MNTR_LINES: Final = (
 """Exported only in mntr, the `monitor` command and the web UI."""
 # fmt: on
 
-FIRST_PLACE_ON_PAGE: Final = 18
+FIRST_PLACE_IN_WEB_UI: Final = 18
 """The web UI gets the rows from this place on. It receives the overview and the ensemble in separate fields."""
 
 SECTIONS: Final[Mapping[str, tuple[Metric, ...]]] = {

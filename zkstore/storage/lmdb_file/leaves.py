@@ -43,7 +43,7 @@ def _uniform_layout(page_bytes: int, count: int, key_bytes: int, value_bytes: in
     return _UniformLayout(offsets, nodes, (value_bytes | key_bytes << 48,) * count)
 
 
-def alike_leaves(
+def decode_uniform_leaves(
     content: bytes, at: int, page_bytes: int, numbers: Sequence[int], offsets: tuple[int, ...]
 ) -> tuple[int, Columns]:
     """Decode consecutive leaves while they have the same uniform layout. Return their count, maybe 0, and their rows.

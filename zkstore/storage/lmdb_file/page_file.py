@@ -33,8 +33,8 @@ from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.storage import lmdb_version
 from zkstore.storage.durable_files import unreadable
 from zkstore.storage.lmdb_file import way_back
-from zkstore.storage.lmdb_file.leaves import Columns, alike_leaves, offsets_of
-from zkstore.storage.lmdb_file.way_back import WayBack
+from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves, offsets_of
+from zkstore.storage.lmdb_file.way_back import UndoRecord
 
 NO_PAGE: Final = (1 << 64) - 1
 """The root of an empty table."""
@@ -118,8 +118,8 @@ class PageFile:
         self._cached_size_bytes = 0  # the cached length of the file
         self.path = path
         self.problems: list[str] = []
-        self.active_undo: WayBack | None = None
-        lmdb_version.refuse_foreign(path)
+        self.active_undo: UndoRecord | None = None
+        lmdb_version.check_file_format(path)
         try:
             self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
@@ -153,7 +153,7 @@ class PageFile:
 
     def metas(self) -> list[Meta | DamageError]:
         """Return a consistent reading of both meta pages, with a DamageError in place of an invalid one."""
-        back = way_back.noted(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
+        back = way_back.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
         is_needed = back is not None and heads[1 - back.page] == back.beside and heads[back.page] != back.head
@@ -162,10 +162,10 @@ class PageFile:
             heads[self.active_undo.page] = self.active_undo.head
         return [self._meta(number, head) for number, head in enumerate(heads)]
 
-    def next_undo_record(self) -> WayBack:
+    def next_undo_record(self) -> UndoRecord:
         """Return the undo record for the next batch."""
         newest, heads = self.newest().number, self._heads()
-        return WayBack(1 - newest, heads[1 - newest], heads[newest])
+        return UndoRecord(1 - newest, heads[1 - newest], heads[newest])
 
     def newest(self) -> Meta:
         """Return the newest valid meta page. Raises DamageError."""
@@ -248,7 +248,7 @@ class PageFile:
         """
         content, offsets = page.content, page.offsets
         if not first and stop is None:
-            count, columns = alike_leaves(content, 0, len(content), (page.number,), offsets)
+            count, columns = decode_uniform_leaves(content, 0, len(content), (page.number,), offsets)
             if count:
                 return columns
         read = large or self.large

@@ -19,7 +19,7 @@ from typing import Final
 
 from zkstore import failpoints
 from zkstore.errors import DamageError, StorageError
-from zkstore.storage.lmdb_file.leaves import Columns, alike_leaves
+from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves
 from zkstore.storage.lmdb_file.page_file import (
     DEPTH_MAX,
     NAMED,
@@ -49,16 +49,16 @@ def check(file: Path) -> None:
 
 
 @contextmanager
-def opened(file: Path) -> Iterator[Structure]:
+def opened(file: Path) -> Iterator[StructureCheck]:
     """Open a file and yield its `StructureCheck`. Tables are checked only as the caller asks for them.
 
     Raises DamageError, FormatTooNewError, and StorageError if the file cannot be read.
     """
     with PageFile(file) as pages:
-        yield Structure(pages)
+        yield StructureCheck(pages)
 
 
-class Structure:
+class StructureCheck:
     """One check of one file, created by `opened`. Every method may raise DamageError.
 
     Attributes:
@@ -174,7 +174,9 @@ class Structure:
     def _next_columns(self, numbers: Sequence[int], content: bytes, done: int, flags_known: int) -> tuple[int, Columns]:
         """Decode the next leaf, and any after it with the same uniform layout. Return their count and their rows."""
         leaf = self._page(numbers[done], content, done, is_leaf=True)
-        count, columns = alike_leaves(content, done * self._page_bytes, self._page_bytes, numbers[done:], leaf.offsets)
+        count, columns = decode_uniform_leaves(
+            content, done * self._page_bytes, self._page_bytes, numbers[done:], leaf.offsets
+        )
         if not count:
             count, columns = (
                 1,

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.storage import checked_json
-from zkstore.storage.durable_files import replace_file, sync_directory, translating
+from zkstore.storage.durable_files import replace_file, storage_errors, sync_directory
 
 NAME: Final = "way-back"
 
 
-class WayBack(NamedTuple):
+class UndoRecord(NamedTuple):
     """The meta page that the next batch will overwrite.
 
     Attributes:
@@ -36,28 +36,28 @@ class WayBack(NamedTuple):
     beside: bytes
 
 
-def note(directory: Path, way_back: WayBack) -> None:
+def write(directory: Path, way_back: UndoRecord) -> None:
     """Write the undo record durably. Raises StorageError."""
     facts = {"page": way_back.page, "head": way_back.head.hex(), "beside": way_back.beside.hex()}
     replace_file(directory / NAME, checked_json.encode(facts))
 
 
-def noted(directory: Path) -> WayBack | None:
+def read(directory: Path) -> UndoRecord | None:
     """Return the undo record, or None if it is missing or unreadable.
 
     An unreadable record is ignored, because the record was complete before any batch relied on it.
     """
     try:
         facts = checked_json.decode((directory / NAME).read_bytes())
-        return WayBack(int(facts["page"]), bytes.fromhex(facts["head"]), bytes.fromhex(facts["beside"]))
+        return UndoRecord(int(facts["page"]), bytes.fromhex(facts["head"]), bytes.fromhex(facts["beside"]))
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
 
-def forget(directory: Path) -> None:
+def remove(directory: Path) -> None:
     """Remove the undo record, once the newest batch is synced. Raises StorageError."""
     file = directory / NAME
-    with translating(file):
+    with storage_errors(file):
         if file.exists():
             file.unlink()
             sync_directory(directory)

@@ -18,13 +18,13 @@ import outcome
 import trio
 
 from zkstore.admin import side_services
-from zkstore.admin.four_letter_words import words_of
+from zkstore.admin.four_letter_words import word_handlers
 from zkstore.configuration import config as configuration
 from zkstore.configuration.config import Config
 from zkstore.configuration.settings import BY_NAME
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
-from zkstore.replica.leading.leader import Leading
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.server.access import authentication
 from zkstore.server.member import boot
 from zkstore.server.member.neighbours import EnsemblePeers
@@ -328,7 +328,7 @@ class _ServerThread:
         store, recovered = boot.open_store(self._config)
         service: Service | None = None
         try:
-            service = Service(self._config, auth, store, recovered, partial(words_of, self._config))
+            service = Service(self._config, auth, store, recovered, partial(word_handlers, self._config))
             self._service = service
             if self._shunned:
                 _shun(service, self._shunned)
@@ -363,7 +363,7 @@ def _expire(service: Service, session_id: int) -> None:
         replica.local_sessions.remove(session_id)
         if session_id in replica.by_session:
             replica.by_session[session_id].end("the session expired")
-    elif isinstance(role, Leading) and session_id in replica.tree.sessions:
+    elif isinstance(role, LeaderRole) and session_id in replica.tree.sessions:
         role.close_session(session_id)
     else:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")

@@ -12,8 +12,8 @@ from collections import deque
 from zkstore.model.zxid import counter_of, epoch_of, make
 from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
-from zkstore.zab.leading.handle import Handle
-from zkstore.zab.log_reader import Point
+from zkstore.zab.leading.handle import LearnerHandler
+from zkstore.zab.log_reader import LogPosition
 from zkstore.zab.membership import Membership
 from zkstore.zab.quorums import agreed_point
 
@@ -78,7 +78,7 @@ class Broadcast:
         self._by_prev_zxid[segment.prev_zxid] = segment
         self.in_flight_bytes += len(segment.data)
 
-    def count(self, handle: Handle) -> None:
+    def count(self, handle: LearnerHandler) -> None:
         """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote."""
         if handle.has_adopted and handle.has_vote:
             before = self.acked.get(handle.server_id, 0)
@@ -94,7 +94,7 @@ class Broadcast:
         """Return the in-flight segment that follows the one ending at `zxid`, if any."""
         return self._by_prev_zxid.get(zxid)
 
-    def end_at_or_before(self, zxid: int) -> Point | None:
+    def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last end of an in-flight segment at or before `zxid`, if any."""
         for segment in reversed(self.in_flight):
             if segment.last_zxid <= zxid:

@@ -18,7 +18,7 @@ from zkstore.wire.messages import ENROLLED, FRESH, LOST, NEW_EPOCH, REFUSAL, Epo
 from zkstore.zab import enrolment
 from zkstore.zab.core import Core
 from zkstore.zab.enrolment import EVERYBODY, FOUNDING, QUORUM
-from zkstore.zab.leading.handle import ASKED, BEFORE_ALL, JOINED, PLACED, Handle
+from zkstore.zab.leading.handle import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
 
 GATHERING: Final = 0
 PROMISING: Final = 1
@@ -35,7 +35,7 @@ class Discovery:
         kind: The kind of quorum: QUORUM, EVERYBODY or FOUNDING from `enrolment`. None until the epoch is chosen.
     """
 
-    def __init__(self, core: Core, handles: dict[int, Handle]) -> None:
+    def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
         self.phase = GATHERING
         self.epoch = 0
         self.kind: str | None = None
@@ -122,7 +122,7 @@ class Discovery:
         if set(took_part.values()) == {FRESH} and self._core.established_peers:
             ids = ", ".join(map(str, sorted(self._core.established_peers)))
             return f"no new ensemble begins, because servers {ids} already have one; they have to add this server"
-        return enrolment.why_not(took_part)
+        return enrolment.describe_unenrolled(took_part)
 
     def refusal_reason(self, join: Join) -> str | None:
         """Return why a server cannot follow this leader in any epoch, or None if it can."""
@@ -145,7 +145,7 @@ class Discovery:
         """Whether this server's own promise counts."""
         return self._core.is_enrolled or self.kind != QUORUM
 
-    def send_new_epoch(self, handle: Handle) -> str | None:
+    def send_new_epoch(self, handle: LearnerHandler) -> str | None:
         """Send NewEpoch to a learner, if the epoch is on our disk and the learner's promise allows it.
 
         Return the reason to close the link, or None.
@@ -182,7 +182,7 @@ class Discovery:
         else:
             self.promised()
 
-    def acked(self, handle: Handle, ack: EpochAck) -> None:
+    def acked(self, handle: LearnerHandler, ack: EpochAck) -> None:
         """Process an EpochAck, in which a learner confirms its promise and reports the end of its log."""
         core = self._core
         handle.stage = PLACED

@@ -32,7 +32,7 @@ from zkstore.wire.messages import (
     Revalidate,
     SyncRequest,
 )
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 
 Claims = tuple[tuple[int, int, int, bytes], ...]
 """The txns of a segment that result from a learner's forwarded requests. See `wire.messages.Propose`."""
@@ -49,7 +49,7 @@ FEEDING: Final = 7
 BEFORE_ALL: Final = -1
 
 
-class Handle:
+class LearnerHandler:
     """The leader's state for one learner's link, like ZooKeeper's class of the same name.
 
     Attributes:
@@ -81,11 +81,11 @@ class Handle:
         self.stage = WAITING
         self.heard_ms = now_ms
         self.epoch = 0
-        self.point: Point = (0, 0)
-        self.sent: Point = (0, 0)
+        self.point: LogPosition = (0, 0)
+        self.sent: LogPosition = (0, 0)
         self.told_committed = 0
         self.acked_zxid = 0
-        self.new_leader: Point | None = None
+        self.new_leader: LogPosition | None = None
         self.has_adopted = False
         self.serve_from_zxid = 0
         self.is_up_to_date = False

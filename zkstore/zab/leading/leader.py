@@ -36,11 +36,11 @@ from zkstore.wire.messages import (
 )
 from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
-from zkstore.zab.effects import Adopt, Append, DiskEffect, Fill, Lead, Promise, Relay
+from zkstore.zab.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.zab.leading.broadcast import Broadcast
 from zkstore.zab.leading.discovery import GATHERING, Discovery
-from zkstore.zab.leading.handle import PLACED, Claims, Handle
-from zkstore.zab.leading.pulse import Pulse
+from zkstore.zab.leading.handle import PLACED, Claims, LearnerHandler
+from zkstore.zab.leading.pulse import Heartbeats
 from zkstore.zab.leading.synchronisation import Synchronisation
 from zkstore.zab.membership import Membership
 
@@ -56,7 +56,7 @@ class _Handover:
     It announces the successor to all learners, which vote for it first.
     """
 
-    def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, Handle]) -> None:
+    def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, LearnerHandler]) -> None:
         self.is_in_progress = False
         self._until_ms = 0
         self._core = core
@@ -92,7 +92,7 @@ class _Handover:
         elif not others:
             core.leave("this server has stopped leading")
 
-    def _is_ready(self, handle: Handle) -> bool:
+    def _is_ready(self, handle: LearnerHandler) -> bool:
         """Return whether the learner could lead at once: it has the whole log and can be elected."""
         core, server_id = self._core, handle.server_id
         return (
@@ -120,11 +120,11 @@ class Leader:
         self.phase = DISCOVERING
         self.broadcast = Broadcast(core)
         self.is_standalone = self.is_read_only = self._is_epoch_asked = False
-        self._handles: dict[int, Handle] = {}
+        self._handles: dict[int, LearnerHandler] = {}
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
         self._handover = _Handover(core, self.broadcast, self._handles)
-        self._heartbeats = Pulse(core, self._handles)
+        self._heartbeats = Heartbeats(core, self._handles)
 
     # --- beginning --------------------------------------------------------------------------------
 
@@ -182,7 +182,7 @@ class Leader:
         if len(self._handles) >= limits.LEARNERS_MAX:
             self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
             return
-        self._handles[link] = Handle(link, self.core.now_ms)
+        self._handles[link] = LearnerHandler(link, self.core.now_ms)
 
     def on_link_broken(self, link: int) -> None:
         """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
@@ -190,7 +190,7 @@ class Leader:
         if handle is not None and handle.has_vote:
             self._heartbeats.link_lost(handle.server_id)
 
-    def _drop(self, handle: Handle, reason: str) -> None:
+    def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
         self.core.close_link(handle.link, reason)
 
@@ -216,7 +216,7 @@ class Leader:
         if problem is not None and link in self._handles:
             self._drop(handle, problem)
 
-    def _dispatch(self, handle: Handle, message: LinkMessage) -> str | None:
+    def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
         """Dispatch an expected message. Return the reason to close the link, or None."""
         match message:
             case Ack():
@@ -239,14 +239,14 @@ class Leader:
             case _:
                 return self._unexpected(handle, message)
 
-    def _unexpected(self, handle: Handle, message: LinkMessage) -> str:
+    def _unexpected(self, handle: LearnerHandler, message: LinkMessage) -> str:
         reason = f"server {handle.server_id} sent {message!r:.120}, which is unexpected at stage {handle.stage}"
         self.core.log(reason)
         return reason
 
     # --- synchronising learners -------------------------------------------------------------------
 
-    def _joined(self, handle: Handle, join: Join) -> str | None:
+    def _joined(self, handle: LearnerHandler, join: Join) -> str | None:
         core = self.core
         reason = self._discovery.refusal_reason(join)
         if reason is not None:
@@ -288,7 +288,7 @@ class Leader:
             if problem is not None:
                 self._drop(handle, problem)
 
-    def _epoch_adopted(self, handle: Handle) -> str | None:
+    def _epoch_adopted(self, handle: LearnerHandler) -> str | None:
         """Process a NewLeaderAck: the learner has adopted the epoch on disk."""
         assert self._sync is not None, "NewLeader is sent in synchronisation"
         self._sync.epoch_adopted(handle)
@@ -309,7 +309,7 @@ class Leader:
             self._feed(handle)
         self._hand_over_if_not_voter()
 
-    def _catch_up(self, handle: Handle) -> str | None:
+    def _catch_up(self, handle: LearnerHandler) -> str | None:
         """Send a learner the segments that it lacks. Return the reason to close the link, or None."""
         assert self._sync is not None, "learners are fed in synchronisation"
         if handle.is_up_to_date:
@@ -320,7 +320,7 @@ class Leader:
             self._send_up_to_date(handle)
         return problem
 
-    def _send_up_to_date(self, handle: Handle) -> None:
+    def _send_up_to_date(self, handle: LearnerHandler) -> None:
         """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
 
         Otherwise clients could read a tree that is hours old from a server that is still catching up.
@@ -335,7 +335,7 @@ class Leader:
         self.core.log(f"server {handle.server_id} is in sync")
         self._enrol(handle)
 
-    def _enrol(self, handle: Handle) -> None:
+    def _enrol(self, handle: LearnerHandler) -> None:
         """Let a synced learner vote, once a quorum of other servers holds something that started after it joined."""
         core, join = self.core, handle.join
         if join is None or handle.is_enrolled or not handle.is_up_to_date:
@@ -346,7 +346,7 @@ class Leader:
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
         elif core.end[0] <= handle.enrol_above:
-            core.effects.append(Fill())
+            core.effects.append(ProposeNoop())
 
     # --- broadcast --------------------------------------------------------------------------------
 
@@ -409,13 +409,13 @@ class Leader:
         if self.is_read_only:
             self._discovery.resume()
 
-    def _feed(self, handle: Handle) -> None:
+    def _feed(self, handle: LearnerHandler) -> None:
         if self._sync is not None:
             problem = self._catch_up(handle)
             if problem is not None:
                 self._drop(handle, problem)
 
-    def _acked(self, handle: Handle, zxid: int) -> str | None:
+    def _acked(self, handle: LearnerHandler, zxid: int) -> str | None:
         assert self._sync is not None, "what is acknowledged was sent"
         self._sync.acked(handle, zxid)
         self.broadcast.count(handle)
@@ -501,7 +501,7 @@ class Leader:
             if core.now_ms - handle.heard_ms >= core.settings.sync_ms:
                 self._drop(handle, f"server {handle.server_id} was silent for {core.settings.sync_ms} ms")
 
-    def _ponged(self, handle: Handle, pong: Pong) -> str | None:
+    def _ponged(self, handle: LearnerHandler, pong: Pong) -> str | None:
         if not self._heartbeats.was_sent(pong.probe):
             return self._unexpected(handle, pong)
         if handle.has_adopted and handle.has_vote:
@@ -528,6 +528,6 @@ class Leader:
         if link in self._handles:
             self.core.send(link, message)
 
-    def handlers(self) -> list[Handle]:
+    def handlers(self) -> list[LearnerHandler]:
         """Return the handlers of the learners that have joined."""
         return [handle for handle in self._handles.values() if handle.join is not None]

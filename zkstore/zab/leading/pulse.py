@@ -12,13 +12,13 @@ from collections import deque
 from zkstore.wire.messages import PING, Ping
 from zkstore.zab.core import Core
 from zkstore.zab.effects import Confirmed
-from zkstore.zab.leading.handle import WAITING, Handle
+from zkstore.zab.leading.handle import WAITING, LearnerHandler
 
 
-class Pulse:
+class Heartbeats:
     """Sends Pings to learners and tracks their Pongs. `due_ms` is the time of the next round."""
 
-    def __init__(self, core: Core, handles: dict[int, Handle]) -> None:
+    def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
         self.due_ms = core.now_ms
         self._core = core
         self._handles = handles

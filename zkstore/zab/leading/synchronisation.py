@@ -33,8 +33,8 @@ from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
 from zkstore.zab.effects import SendSnapshot
 from zkstore.zab.leading.broadcast import Broadcast
-from zkstore.zab.leading.handle import FEEDING, INSTALLING, PLACED, SNAPSHOT, TRUNCATING, Handle
-from zkstore.zab.log_reader import Point
+from zkstore.zab.leading.handle import FEEDING, INSTALLING, PLACED, SNAPSHOT, TRUNCATING, LearnerHandler
+from zkstore.zab.log_reader import LogPosition
 
 _READ_BYTES: Final = 1 << 20
 # Applying this many txns costs a learner as much as receiving, writing and loading one znode.
@@ -49,7 +49,7 @@ class Synchronisation:
         sent_zxid: The highest zxid that has been sent to any learner.
     """
 
-    def __init__(self, core: Core, handles: dict[int, Handle], broadcast: Broadcast, epoch: int) -> None:
+    def __init__(self, core: Core, handles: dict[int, LearnerHandler], broadcast: Broadcast, epoch: int) -> None:
         self.adopted: set[int] = set()
         self.sent_zxid = 0
         self._core = core
@@ -74,7 +74,7 @@ class Synchronisation:
             handle.stage in (SNAPSHOT, INSTALLING) for handle in self._handles.values()
         )
 
-    def place(self, handle: Handle, point: Point) -> str | None:
+    def place(self, handle: LearnerHandler, point: LogPosition) -> str | None:
         """Choose DIFF, TRUNC or SNAP for a learner whose log ends at `point`. Return why it is refused, or None."""
         core = self._core
         self._progress_ms = core.now_ms
@@ -117,7 +117,7 @@ class Synchronisation:
             lacking -= counter_of(zxid)
         return lacking > limits.CATCH_UP_TXNS_MAX + _TXNS_PER_ZNODE * core.znode_count
 
-    def _end_at_or_before(self, zxid: int) -> Point | None:
+    def _end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Search the log and the segments in flight, because a learner's disk may be ahead of the leader's."""
         if zxid > self._core.durable[0]:
             own_end = self._broadcast.end_at_or_before(zxid)
@@ -125,7 +125,7 @@ class Synchronisation:
                 return own_end
         return self._core.history.end_at_or_before(zxid)
 
-    def snapshot_sent(self, handle: Handle, point: Point) -> str | None:
+    def snapshot_sent(self, handle: LearnerHandler, point: LogPosition) -> str | None:
         """Record that the snapshot at `point` has been sent. Return why it is unusable, or None."""
         if handle.stage != SNAPSHOT:
             return None  # The learner's Position arrived before this report.
@@ -135,7 +135,7 @@ class Synchronisation:
             return f"the log was purged after the snapshot at {point[0]:#x} while it was sent; join again"
         return None
 
-    def epoch_adopted(self, handle: Handle) -> None:
+    def epoch_adopted(self, handle: LearnerHandler) -> None:
         """Record that the learner has the epoch on disk, along with everything sent before NewLeader."""
         assert handle.new_leader is not None, "an epoch is adopted when NewLeader was sent"
         handle.has_adopted = True
@@ -144,12 +144,12 @@ class Synchronisation:
         if handle.has_vote:
             self.adopted.add(handle.server_id)
 
-    def acked(self, handle: Handle, zxid: int) -> None:
+    def acked(self, handle: LearnerHandler, zxid: int) -> None:
         """Record that the learner has everything up to `zxid` on disk, which advances its window."""
         self._progress_ms = self._core.now_ms
         handle.ack(zxid, self._core.now_ms)
 
-    def feed(self, handle: Handle) -> str | None:
+    def feed(self, handle: LearnerHandler) -> str | None:
         """Send the missing segments that fit the learner's window. Return the reason to close the link, or None."""
         if handle.stage != FEEDING:
             return None
@@ -170,7 +170,7 @@ class Synchronisation:
             core.send(handle.link, Commit(COMMIT, handle.told_committed))
         return None
 
-    def _advance_committed(self, handle: Handle) -> bool:
+    def _advance_committed(self, handle: LearnerHandler) -> bool:
         """Advance `told_committed` over the committed segments that were sent. Return whether it changed."""
         committed, sent = self._core.known_committed, handle.sent[0]
         if handle.told_committed >= committed or handle.told_committed >= sent:
@@ -182,7 +182,7 @@ class Synchronisation:
         segment = self._broadcast.after(zxid)
         return [segment] if segment is not None else self._core.history.read(zxid, _READ_BYTES)
 
-    def _send(self, handle: Handle, segment: Segment) -> None:
+    def _send(self, handle: LearnerHandler, segment: Segment) -> None:
         handle.sent = (segment.last_zxid, segment.crc)
         if segment.last_zxid > self.sent_zxid:
             self.sent_zxid = segment.last_zxid
@@ -193,20 +193,20 @@ class Synchronisation:
         if handle.new_leader is None:
             self._send_new_leader(handle)
 
-    def _send_new_leader(self, handle: Handle) -> None:
+    def _send_new_leader(self, handle: LearnerHandler) -> None:
         """Send NewLeader after the whole initial history and before the first txn of this epoch."""
         if handle.sent[0] >= self._initial[0]:
             handle.new_leader = handle.sent
             self._core.send(handle.link, NewLeader(NEW_LEADER, self._epoch, *handle.sent))
 
-    def _fall_back(self, handle: Handle) -> str | None:
+    def _fall_back(self, handle: LearnerHandler) -> str | None:
         """Handle a learner whose next segment has been purged from the log."""
         if handle.new_leader is not None:
             return f"server {handle.server_id} fell behind the beginning of the log; it has to join again"
         self._send_snapshot(handle, handle.sent[0])
         return None
 
-    def _send_snapshot(self, handle: Handle, zxid: int) -> None:
+    def _send_snapshot(self, handle: LearnerHandler, zxid: int) -> None:
         """Send a snapshot to a learner whose log ends at `zxid`, because our log cannot continue from there.
 
         The next segment may be corrupt rather than purged. The newest checkpoint could then be older than the learner's

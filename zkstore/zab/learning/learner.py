@@ -57,8 +57,6 @@ from zkstore.zab.core import Core
 from zkstore.zab.effects import (
     Adopt,
     Append,
-    Belong,
-    Cut,
     Dial,
     DiskEffect,
     Follow,
@@ -68,9 +66,11 @@ from zkstore.zab.effects import (
     Relay,
     RowSlices,
     Send,
+    SetEnsembleId,
+    TruncateLog,
 )
 from zkstore.zab.learning import objections
-from zkstore.zab.log_reader import Point
+from zkstore.zab.log_reader import LogPosition
 
 DIALLING: Final = 0
 JOINING: Final = 1
@@ -109,7 +109,7 @@ class Learner:
         self._dial_at_ms: int | None = None
         self._dials = 0
         self._acked_epoch = -1
-        self._arriving: Point = (0, 0)
+        self._arriving: LogPosition = (0, 0)
         self._serve_from_zxid = 0
 
     # --- the link ---------------------------------------------------------------------------------
@@ -263,7 +263,7 @@ class Learner:
 
     def _new_epoch(self, message: NewEpoch) -> str | None:
         core = self.core
-        problem = objections.to_epoch(core, self.leader, message)
+        problem = objections.check_new_epoch(core, self.leader, message)
         if problem is not None:
             return problem
         if core.ensemble_id != message.ensemble_id:
@@ -289,7 +289,7 @@ class Learner:
         core = self.core
         if message.zxid >= core.end[0] or not core.is_disk_idle:
             return self._unexpected(message)
-        point = objections.point_of_cut(core, self.leader, self.epoch, message.zxid)
+        point = objections.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = CUTTING
             core.truncate(point)
@@ -298,7 +298,7 @@ class Learner:
     def _snapshot(self, message: SnapshotBegin | SnapshotRows | SnapshotEnd) -> str | None:
         core = self.core
         if isinstance(message, SnapshotBegin) and self.stage == SYNCING:
-            if objections.stops_snapshot(core, self.leader, self.epoch, message.zxid):
+            if objections.stop_if_snapshot_is_stale(core, self.leader, self.epoch, message.zxid):
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
@@ -332,7 +332,7 @@ class Learner:
 
     def _check(self, segment: Segment) -> str | None:
         """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
-        problem = objections.to_segment(self.core, self.leader, segment)
+        problem = objections.check_segment(self.core, self.leader, segment)
         if problem is not None:
             return problem
         epoch = epoch_of(segment.first_zxid)
@@ -341,7 +341,7 @@ class Learner:
         return None
 
     def _new_leader(self, message: NewLeader) -> str | None:
-        problem = objections.to_new_leader(self.core, self.leader, message)
+        problem = objections.check_new_leader(self.core, self.leader, message)
         if problem is None:
             self.stage = ADOPTING
             self.core.adopt(self.epoch)
@@ -391,9 +391,9 @@ class Learner:
                 self._serve()
             case Promise():
                 self._ack_epoch()
-            case Belong() if self.stage == PROMISING and core.promised_epoch == self.epoch:
+            case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
-            case Cut() | Install() if self.stage in (CUTTING, INSTALLING):
+            case TruncateLog() | Install() if self.stage in (CUTTING, INSTALLING):
                 self.stage = SYNCING
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:

@@ -10,10 +10,10 @@ from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.wire.messages import FRESH, LOST, NewEpoch, NewLeader
 from zkstore.wire.segment import Segment
 from zkstore.zab.core import Core
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 
 
-def to_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
+def check_new_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
     """Reject a NewEpoch if a later epoch has been promised, or if the leader belongs to another ensemble."""
     if message.epoch < core.promised_epoch:
         return f"server {leader} wants epoch {message.epoch}, but this server has promised epoch {core.promised_epoch}"
@@ -27,7 +27,7 @@ def to_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
     return None
 
 
-def to_segment(core: Core, leader: int, segment: Segment) -> str | None:
+def check_segment(core: Core, leader: int, segment: Segment) -> str | None:
     """Reject a segment that does not continue this log, because the histories differ or there is a gap."""
     end, first = core.end, segment.first_zxid
     if (segment.prev_zxid, segment.prev_crc) != end:
@@ -42,7 +42,7 @@ def to_segment(core: Core, leader: int, segment: Segment) -> str | None:
     return None
 
 
-def to_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
+def check_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
     """Reject a NewLeader whose position is not the end of this log."""
     if (message.last_zxid, message.last_crc) == core.end:
         return None
@@ -52,7 +52,7 @@ def to_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
     )
 
 
-def point_of_cut(core: Core, leader: int, epoch: int, zxid: int) -> Point | None:
+def truncation_point(core: Core, leader: int, epoch: int, zxid: int) -> LogPosition | None:
     """Return the last segment end at or before `zxid`, to truncate to.
 
     If that would discard committed txns, or the log is corrupt there, stop the server and return None.
@@ -71,7 +71,7 @@ def point_of_cut(core: Core, leader: int, epoch: int, zxid: int) -> Point | None
     return None
 
 
-def stops_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
+def stop_if_snapshot_is_stale(core: Core, leader: int, epoch: int, zxid: int) -> bool:
     """Stop the server and return True if a snapshot at `zxid` would replace newer committed state."""
     if zxid >= core.known_committed:
         return False

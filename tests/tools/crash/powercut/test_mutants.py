@@ -20,7 +20,7 @@ from zkstore.storage.env import Environment
 from zkstore.storage.journal import Journal
 from zkstore.storage.lmdb_file import way_back
 from zkstore.storage.log import Log
-from zkstore.storage.retention import DropLog, DropSnapshot, Holdings
+from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory
 from zkstore.storage.snapshots import Snapshots
 
 Patch = pytest.MonkeyPatch
@@ -92,7 +92,7 @@ def _a_snapshot_that_is_not_synced(patch: Patch) -> None:
 
 
 def _a_checkpoint_without_a_way_back(patch: Patch) -> None:
-    patch.setattr(way_back, "note", nothing)
+    patch.setattr(way_back, "write", nothing)
 
 
 def _a_way_back_that_is_gone_too_early(patch: Patch) -> None:
@@ -139,7 +139,7 @@ def _a_new_environment_under_its_own_name(patch: Patch) -> None:
 
 
 def _a_log_that_is_dropped_up_to_the_checkpoint(patch: Patch) -> None:
-    def next_drop(history: Holdings, **bounds: int) -> DropSnapshot | DropLog | None:
+    def next_drop(history: RetainedHistory, **bounds: int) -> DropSnapshot | DropLog | None:
         if history.log_start_zxid < history.checkpoint_zxid:
             return DropLog(history.checkpoint_zxid)
         return dropping(history, **bounds)
@@ -149,7 +149,7 @@ def _a_log_that_is_dropped_up_to_the_checkpoint(patch: Patch) -> None:
 
 
 def _a_setting_aside_that_is_not_finished(patch: Patch) -> None:
-    patch.setattr(quarantine, "unfinished", lambda directory: None)
+    patch.setattr(quarantine, "resume", lambda directory: None)
 
 
 def _a_setting_aside_whose_note_is_not_safe(patch: Patch) -> None:

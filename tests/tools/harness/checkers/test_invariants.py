@@ -16,7 +16,7 @@ from zkstore.wire import segment as segments
 from zkstore.wire.messages import LOOKING, VOTE, Ack, EpochAck, LinkMessage, NewEpoch, NewLeaderAck, Position, Vote
 from zkstore.wire.segment import Segment
 from zkstore.zab import membership as memberships
-from zkstore.zab.log_reader import BEGINNING, Point
+from zkstore.zab.log_reader import BEGINNING, LogPosition
 from zkstore.zab.membership import Membership
 
 
@@ -31,12 +31,12 @@ def members(*voters: int) -> Membership:
     return memberships.parse("\n".join(f"server.{voter}=h{voter}:1:2;3" for voter in voters))
 
 
-def segment(zxid: int, after: Point = BEGINNING, data: bytes = b"") -> Segment:
+def segment(zxid: int, after: LogPosition = BEGINNING, data: bytes = b"") -> Segment:
     txn = SetDataTxn(SET_DATA, 1, 1, 1, b"/x", data, 1)
     return segments.encode([txn], prev_zxid=after[0], first_zxid=zxid, digest_zxid=0, digest=0, prev_crc=after[1])
 
 
-def end(of: Segment) -> Point:
+def end(of: Segment) -> LogPosition:
     return of.last_zxid, of.crc
 
 

@@ -65,7 +65,7 @@ def test_an_operator_adds_observers_gives_them_a_vote_and_takes_members_out() ->
 def test_members_are_regrouped_in_ways_that_there_are(seed: int) -> None:
     before = members(True, True, False, True, True)
     wanted = regrouped(before, Random(seed))
-    after = reconfiguration.replaced(wanted, version=7)
+    after = reconfiguration.apply_bulk(wanted, version=7)
     assert after.by_id == before.by_id
     assert unlike(after, ReconfigRequest(None, None, wanted, -1)) == ""
 

@@ -15,7 +15,7 @@ from zkstore.zab import effects as fx
 from zkstore.zab.core import Core
 from zkstore.zab.leading.broadcast import Broadcast
 from zkstore.zab.leading.discovery import ASKING, Discovery
-from zkstore.zab.leading.handle import PLACED, Handle
+from zkstore.zab.leading.handle import PLACED, LearnerHandler
 from zkstore.zab.leading.leader import Leader
 from zkstore.zab.learning.learner import Learner
 
@@ -107,7 +107,7 @@ def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
 def the_leader_does_not_compare_histories(patch: Patch) -> None:
     """ZOOKEEPER-335: whoever is elected leads, whatever it lacks."""
 
-    def acked(self: Discovery, handle: Handle, ack: EpochAck) -> None:
+    def acked(self: Discovery, handle: LearnerHandler, ack: EpochAck) -> None:
         handle.stage = PLACED
         handle.point = (ack.last_zxid, ack.last_crc)
         if self.phase == ASKING:
@@ -150,8 +150,8 @@ def truncation_takes_one_segment_too_many(patch: Patch) -> None:
         effect: fx.DiskEffect,
         once: Callable[[SmallDisk, fx.DiskEffect], tuple[tuple[int, int], ...]] = SmallDisk.write,
     ) -> tuple[tuple[int, int], ...]:
-        if isinstance(effect, fx.Cut):
-            effect = fx.Cut(effect.zxid - 1)
+        if isinstance(effect, fx.TruncateLog):
+            effect = fx.TruncateLog(effect.zxid - 1)
         return once(self, effect)
 
     patch.setattr(SmallDisk, "write", write)

@@ -9,7 +9,7 @@ import pytest
 from tools.sim.takeover_model import frozen_logic
 from tools.sim.takeover_model.transitions import Courses
 from tools.sim.takeover_model.world import Chances, Happening, Moment, Unfolding, UnsafeTakeoverError, first_moment
-from zkstore.takeover.succession import SuccessionStage
+from zkstore.takeover.succession import TakeoverStage
 from zkstore.takeover.takeover import Step
 
 VOTERS = 3
@@ -50,7 +50,7 @@ def test_who_has_another_leader_when_he_is_stopped_may_have_committed_what_the_o
 
 def test_the_old_ensemble_is_over_as_soon_as_those_left_are_no_quorum() -> None:
     courses = Courses(Chances(deaths=1), is_prompt=True)
-    moment = courses.lead_on(first_moment(5, 3), SuccessionStage.ARMED)
+    moment = courses.lead_on(first_moment(5, 3), TakeoverStage.ARMED)
     moment = courses.play(moment, [Happening("act")] * 3 + [Happening("die")])
     assert courses.walk(moment, Random(0)).violation is None
 

@@ -18,7 +18,7 @@ from tools.sim.takeover_model.world import (
     Unfolding,
     first_moment,
 )
-from zkstore.takeover.succession import Place, Succession, SuccessionStage
+from zkstore.takeover.succession import ParticipantState, Place, TakeoverStage
 
 Patch = pytest.MonkeyPatch
 
@@ -40,8 +40,8 @@ def test_all_courses_without_a_fault_end_with_somebody_who_serves() -> None:
 
 
 @pytest.mark.parametrize("voters", [3, 5])
-@pytest.mark.parametrize("stage", [SuccessionStage.FOLLOWING, SuccessionStage.PASSED, SuccessionStage.ARMED])
-def test_whatever_goes_wrong_no_acknowledged_write_is_lost(voters: int, stage: SuccessionStage) -> None:
+@pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.PASSED, TakeoverStage.ARMED])
+def test_whatever_goes_wrong_no_acknowledged_write_is_lost(voters: int, stage: TakeoverStage) -> None:
     courses = Courses(ANYTHING)
     start = courses.lead_on(first_moment(voters, 3), stage)
     reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
@@ -55,8 +55,8 @@ def test_where_nothing_goes_wrong_all_new_servers_take_over(voters: int) -> None
         assert courses.walk(first_moment(voters, 3), Random(seed)).successes == 3
 
 
-@pytest.mark.parametrize("stage", [SuccessionStage.FOLLOWING, SuccessionStage.ARMED])
-def test_it_ends_in_time_though_the_command_or_a_new_server_does_not_live_to_see_it(stage: SuccessionStage) -> None:
+@pytest.mark.parametrize("stage", [TakeoverStage.FOLLOWING, TakeoverStage.ARMED])
+def test_it_ends_in_time_though_the_command_or_a_new_server_does_not_live_to_see_it(stage: TakeoverStage) -> None:
     courses = Courses(Chances(proposals=1, deaths=1, failures=1), is_prompt=True)
     start = courses.lead_on(first_moment(3, 3), stage)
     reports = [courses.walk(start, Random(seed)) for seed in range(trials(100))]
@@ -81,7 +81,7 @@ def test_whenever_the_old_leader_dies_somebody_serves_without_waiting_for_the_ti
 
 def test_a_state_is_the_same_whichever_way_it_came_about() -> None:
     places = [(f"old{number}", 3888) for number in range(20)]
-    one, other = Succession(), Succession()
+    one, other = ParticipantState(), ParticipantState()
     for place, opposite in zip(places, reversed(places), strict=True):
         one.accepted(place)
         other.accepted(opposite)
@@ -108,27 +108,30 @@ def who_runs_again_is_killed_all_the_same(patch: Patch) -> None:
 
 def a_refused_connection_is_believed_at_any_time(patch: Patch) -> None:
     def refused(
-        self: Succession, place: Place, now_ms: int, once: Callable[[Succession, Place, int], None] = Succession.refused
+        self: ParticipantState,
+        place: Place,
+        now_ms: int,
+        once: Callable[[ParticipantState, Place, int], None] = ParticipantState.refused,
     ) -> None:
         once(self, place, 0)
 
-    patch.setattr(Succession, "refused", refused)
+    patch.setattr(ParticipantState, "refused", refused)
 
 
 def each_begins_at_its_own_end(patch: Patch) -> None:
     def arm(
-        self: Succession,
+        self: ParticipantState,
         name: str,
         after_zxid: int,
         now_ms: int,
-        once: Callable[[Succession, str, int, int], str] = Succession.arm,
+        once: Callable[[ParticipantState, str, int, int], str] = ParticipantState.arm,
     ) -> str:
         return once(self, name, self.barrier_zxid, now_ms)
 
-    patch.setattr(Succession, "arm", arm)
+    patch.setattr(ParticipantState, "arm", arm)
 
 
-def found(stage: SuccessionStage, most: Chances) -> str:
+def found(stage: TakeoverStage, most: Chances) -> str:
     """The law that some course from there on breaks."""
     courses = Courses(most)
     start = courses.lead_on(first_moment(3, 2), stage)
@@ -139,19 +142,19 @@ def found(stage: SuccessionStage, most: Chances) -> str:
 @pytest.mark.parametrize(
     ("bug", "stage", "most", "laws"),
     [
-        (there_is_no_barrier, SuccessionStage.PREPARED, Chances(proposals=3), {"lost"}),
-        (who_runs_again_is_killed_all_the_same, SuccessionStage.ARMED, Chances(proposals=3), {"lost"}),
+        (there_is_no_barrier, TakeoverStage.PREPARED, Chances(proposals=3), {"lost"}),
+        (who_runs_again_is_killed_all_the_same, TakeoverStage.ARMED, Chances(proposals=3), {"lost"}),
         (
             a_refused_connection_is_believed_at_any_time,
-            SuccessionStage.ARMED,
+            TakeoverStage.ARMED,
             Chances(proposals=3, crashes=2, deaths=1),
             {"lost", "two truths"},
         ),
-        (each_begins_at_its_own_end, SuccessionStage.FOLLOWING, Chances(proposals=3), {"different histories", "lost"}),
+        (each_begins_at_its_own_end, TakeoverStage.FOLLOWING, Chances(proposals=3), {"different histories", "lost"}),
     ],
 )
 def test_a_worse_rule_is_found_out(
-    bug: Callable[[Patch], None], stage: SuccessionStage, most: Chances, laws: set[str], patch: Patch
+    bug: Callable[[Patch], None], stage: TakeoverStage, most: Chances, laws: set[str], patch: Patch
 ) -> None:
     bug(patch)
     assert found(stage, most) in laws

@@ -13,7 +13,17 @@ from zkstore.model.txns import SET_DATA, SetDataTxn
 from zkstore.wire import segment as segments
 from zkstore.wire.messages import ENROLLED, FRESH
 from zkstore.wire.segment import Segment
-from zkstore.zab.effects import Adopt, Append, Belong, Cut, DiskEffect, Install, InstallBegin, InstallRows, Promise
+from zkstore.zab.effects import (
+    Adopt,
+    Append,
+    DiskEffect,
+    Install,
+    InstallBegin,
+    InstallRows,
+    Promise,
+    SetEnsembleId,
+    TruncateLog,
+)
 
 
 class Owner:
@@ -72,7 +82,7 @@ def bench() -> Bench:
 
 def test_effects_are_done_in_order_and_told_afterwards(bench: Bench) -> None:
     one, two = chain(2)
-    effects = [Promise(3), Append(one), Append(two), Adopt(3), Belong(b"e" * 16)]
+    effects = [Promise(3), Append(one), Append(two), Adopt(3), SetEnsembleId(b"e" * 16)]
     bench.ask(*effects)
     assert not bench.owner.on_disk
     bench.run(10_000)
@@ -188,7 +198,7 @@ def test_a_stalled_disk_ends_no_write_until_it_is_over(bench: Bench) -> None:
 
 def test_a_cut_gives_what_it_removed(bench: Bench) -> None:
     one, two, three = chain(3)
-    bench.ask(*map(Append, (one, two, three)), Cut(one.last_zxid))
+    bench.ask(*map(Append, (one, two, three)), TruncateLog(one.last_zxid))
     bench.run(20_000)
     assert bench.disk.log.end == (one.last_zxid, one.crc)
     assert bench.owner.removed == [two, three]
@@ -217,7 +227,7 @@ def test_a_checkpoint_that_a_crash_interrupts_never_was(bench: Bench) -> None:
 
 def test_a_wiped_disk_is_a_new_one(bench: Bench) -> None:
     one, two = chain(2)
-    bench.ask(Promise(3), Append(one), Append(two), Adopt(3, True), Belong(b"e" * 16))
+    bench.ask(Promise(3), Append(one), Append(two), Adopt(3, True), SetEnsembleId(b"e" * 16))
     bench.run(10_000)
     assert bench.disk.enrolment == ENROLLED
     bench.disk.take_checkpoint(CheckpointImage(1, one.crc, 0, ()), 0, 1_000)

@@ -12,8 +12,8 @@ import pytest
 from tests.trials import trials
 from tools.harness.plans import plan as planning
 from tools.sim.world.with_clients import ServingWorld
-from zkstore.replica.leading.leader import Leading
-from zkstore.replica.learning import Learning
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.learning import LearnerRole
 
 SEEDS = range(8000, 8000 + trials(8))
 SEEDS_MAX = 25
@@ -67,22 +67,22 @@ Patch = pytest.MonkeyPatch
 
 
 def _a_sync_that_asks_nobody(patch: Patch) -> None:
-    patch.setattr(Learning, "sync", lambda self, conversation, xid, body: None)
+    patch.setattr(LearnerRole, "sync", lambda self, conversation, xid, body: None)
 
 
 def _a_learner_that_does_not_tell_who_was_here(patch: Patch) -> None:
-    patch.setattr(Learning, "take_touched", lambda self: ())
+    patch.setattr(LearnerRole, "take_touched", lambda self: ())
 
 
 def _a_new_leader_that_gives_sessions_less_time(patch: Patch) -> None:
-    begin = Leading.__init__
+    begin = LeaderRole.__init__
 
-    def hurry(self: Leading, replica: Any, *arguments: Any) -> None:
+    def hurry(self: LeaderRole, replica: Any, *arguments: Any) -> None:
         begin(self, replica, *arguments)
         for session_id, session in replica.tree.sessions.items():
             replica.tracker.touch(session_id, replica.now_ms, session.timeout_ms // 4)
 
-    patch.setattr(Leading, "__init__", hurry)
+    patch.setattr(LeaderRole, "__init__", hurry)
 
 
 @pytest.mark.parametrize(
