@@ -40,7 +40,7 @@ def test_a_word_that_fails_costs_the_connection_that_asked_and_no_more(
             asking.receive(word)
             assert asking.is_ended
             assert asking.output() == b""
-            assert word.decode() in str(asking.conversation.end_reason)
+            assert word.decode() in str(asking.connection.end_reason)
 
     assert len(caplog.records) == 1, "whoever asks every second must not fill the log"
     assert client.get_data(b"/a").data == b"here"

@@ -185,10 +185,10 @@ class Caller:
 
     def _is_owed(self) -> bool:
         """Whether the port, or the system on its behalf, has bytes for us that are not here yet."""
-        for connection in self._world.port.connections.values():
-            if connection.conversation.peer == self.socket.getsockname():
+        for connection in self._world.port.clients.values():
+            if connection.connection.peer == self.socket.getsockname():
                 (unsent,) = struct.unpack("i", fcntl.ioctl(connection.socket, _SIOCOUTQNSD, bytes(4)))
-                return bool(unsent or connection.conversation.out_bytes)
+                return bool(unsent or connection.connection.out_bytes)
         return False
 
     def replies(self) -> list[Reply]:

@@ -71,7 +71,7 @@ def test_nobody_makes_room_who_has_been_heard_of(world: World, silences: dict[in
 def test_a_connection_that_only_waits_to_be_closed_needs_no_place(world: World) -> None:
     callers = [world.join() for _ in range(3)]
     callers[0].say(request(1, Opcode.CLOSE_SESSION))
-    assert len(world.port.connections) == 3, "the server waits for the client to close"
+    assert len(world.port.clients) == 3, "the server waits for the client to close"
     assert is_served(world.join())
     assert all(map(is_served, callers[1:]))
 
@@ -92,7 +92,7 @@ def test_clients_that_vanished_without_a_word_are_found_when_somebody_waits(worl
 
     def are_found() -> bool:
         world.turn()
-        return len(world.port.connections) <= 1
+        return len(world.port.clients) <= 1
 
     wait_until(are_found)
     newcomers = [world.call(), world.call()]

@@ -112,7 +112,7 @@ def test_an_early_answer_leaves_the_closing_of_its_connection_for_afterwards(wor
     world.replica.send_early = world.port.send_early
     caller.say(request(1, Opcode.CLOSE_SESSION))
     assert [(reply.xid, reply.code) for reply in caller.replies()] == [(1, 0)]
-    assert [each.draining_until_ms is not None for each in world.port.connections.values()] == [True]
+    assert [each.draining_until_ms is not None for each in world.port.clients.values()] == [True]
 
 
 def test_more_clients_than_a_cohort_are_all_answered_in_one_turn(world: World) -> None:
@@ -231,29 +231,29 @@ def test_an_answer_that_does_not_fit_is_sent_as_the_client_reads(world: World) -
     world.make(b"/large", data)
     caller = world.join(receive_buffer=8192)
     caller.say(b"".join(get_data(number, b"/large") for number in range(12)))
-    [connection] = world.port.connections.values()
-    assert connection.conversation.out_bytes > 0
+    [sock] = world.port.clients.values()
+    assert sock.connection.out_bytes > 0
     replies = caller.replies()
     assert [reply.xid for reply in replies] == list(range(12))
     assert all(reply.body[4 : 4 + len(data)] == data for reply in replies)
-    assert connection.conversation.out_bytes == 0
+    assert sock.connection.out_bytes == 0
 
 
 @pytest.mark.own_process
 def test_a_long_answer_is_not_copied_with_each_part_that_a_slow_client_reads(world: World) -> None:
     answer = bytes(8 << 20)
-    world.replica.words[b"dump"] = lambda conversation, following: answer
+    world.replica.words[b"dump"] = lambda connection, following: answer
     caller = world.call(receive_buffer=8192)
     caller.say(b"dump")
-    [connection] = world.port.connections.values()
-    waiting_bytes = connection.conversation.out_bytes
+    [sock] = world.port.clients.values()
+    waiting_bytes = sock.connection.out_bytes
     tracemalloc.start()
-    while connection.conversation.out_bytes == waiting_bytes:
+    while sock.connection.out_bytes == waiting_bytes:
         caller.read(1 << 16)
         world.turn()
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
-    assert 0 < connection.conversation.out_bytes < waiting_bytes
+    assert 0 < sock.connection.out_bytes < waiting_bytes
     assert peak < 1 << 20
 
 
@@ -308,7 +308,7 @@ def test_a_client_that_does_not_read_is_not_read_either(world: World) -> None:
     world.make(b"/large", bytes(500_000))
     caller, other = world.join(receive_buffer=8192), world.join()
     caller.say(b"".join(get_data(number, b"/large") for number in range(1000)))
-    waiting = max(connection.conversation.out_bytes for connection in world.port.connections.values())
+    waiting = max(sock.connection.out_bytes for sock in world.port.clients.values())
     assert waiting < 3 << 20
     other.say(request(XID_PING, Opcode.PING))
     assert [reply.xid for reply in other.replies()] == [XID_PING]
@@ -326,7 +326,7 @@ def test_a_client_that_does_not_read_its_watch_events_is_cut_off(
     name = b"/" + b"n" * 1000
     writer.say(create(1, name))
     for xid in range(20_000):
-        if len(world.replica.conversations) == 1:
+        if len(world.replica.connections) == 1:
             break
         writer.say(set_data(xid, name, b""))
         writer.replies()
@@ -350,7 +350,7 @@ def test_an_ended_conversation_whose_last_answers_are_not_read_is_given_up(
     world.pass_time(25_000)  # its session expires
     assert world.replica.tree.sessions == {} or caller.session_id not in world.replica.tree.sessions
     world.pass_time(3_000)
-    assert world.port.connections == {}
+    assert world.port.clients == {}
     assert sum("bytes of replies" in record.message for record in caplog.records) == 1
 
 
@@ -372,12 +372,12 @@ def test_a_slow_reader_keeps_its_session_as_long_as_it_reads(world: World) -> No
 def test_everybody_in_the_queue_is_accepted(world: World) -> None:
     sockets = [socket.create_connection(world.address) for _ in range(150)]
     world.turn()
-    assert len(world.port.connections) == 150
+    assert len(world.port.clients) == 150
     for one in sockets:
         one.close()
     world.turn()
-    assert world.port.connections == {}
-    assert not world.replica.conversations
+    assert world.port.clients == {}
+    assert not world.replica.connections
 
 
 @pytest.mark.parametrize(
@@ -497,7 +497,7 @@ def test_a_client_that_hangs_up_leaves_its_session_and_takes_its_watches(world: 
     caller.say(get_data(1, b"/", watch=True))
     assert world.replica.watches.watch_count == 1
     caller.hang_up()
-    assert world.port.connections == {}
+    assert world.port.clients == {}
     assert world.replica.watches.watch_count == 0
     assert caller.session_id in world.replica.tree.sessions
 
@@ -507,7 +507,7 @@ def test_a_reset_connection_is_logged_and_forgotten(world: World, caplog: pytest
     caller = world.join()
     caller.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     caller.hang_up()
-    assert world.port.connections == {}
+    assert world.port.clients == {}
     assert "connection lost: Connection reset by peer" in caplog.text
 
 
@@ -523,45 +523,45 @@ def test_a_client_that_vanished_before_its_write_was_durable_does_no_harm(world:
 def test_the_last_answer_is_followed_by_a_shut_down_and_the_socket_stays_until_the_client_has_read(
     world: World,
 ) -> None:
-    world.replica.words[b"ruok"] = lambda conversation, following: b"imok"
+    world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     caller = world.call()
     caller.say(b"ruok")
     assert caller.read() == b"imok"
     assert caller.is_hung_up_on
-    assert len(world.port.connections) == 1
+    assert len(world.port.clients) == 1
     caller.say(b"whatever still comes is thrown away")
     caller.hang_up()
-    assert world.port.connections == {}
+    assert world.port.clients == {}
 
 
 def test_a_client_that_never_closes_after_the_last_answer_is_dropped(world: World) -> None:
-    world.replica.words[b"ruok"] = lambda conversation, following: b"imok"
+    world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     caller = world.call()
     caller.say(b"ruok")
     world.pass_time(1_900)
-    assert len(world.port.connections) == 1
+    assert len(world.port.clients) == 1
     world.pass_time(700)
-    assert world.port.connections == {}
+    assert world.port.clients == {}
 
 
 def test_a_half_closed_client_gets_the_answer_to_its_word(world: World) -> None:
-    world.replica.words[b"ruok"] = lambda conversation, following: b"imok"
+    world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     caller = world.call()
     caller.socket.sendall(b"ruok")
     caller.socket.shutdown(socket.SHUT_WR)
     world.turn()
     assert caller.read() == b"imok"
-    assert world.port.connections == {}
+    assert world.port.clients == {}
 
 
 def test_a_half_closed_client_gets_a_long_answer_whole_however_slowly_it_reads(world: World) -> None:
     answer = bytes(range(256)) * 40_000
-    world.replica.words[b"dump"] = lambda conversation, following: answer
+    world.replica.words[b"dump"] = lambda connection, following: answer
     caller = world.call(receive_buffer=8192)
     caller.say(b"dump")
     caller.socket.shutdown(socket.SHUT_WR)
     received = bytearray()
-    while world.port.connections:
+    while world.port.clients:
         world.pass_time(100)
         world.turn()
         received += caller.read(1 << 17)
@@ -582,7 +582,7 @@ def test_a_half_closed_client_gets_the_answers_to_all_that_it_asked(world: World
         world.finish_disk()
     _, *answers = caller.frames()
     assert [struct.unpack_from(">i", answer) for answer in answers] == [(1,), (2,), (3,)]
-    assert world.port.connections == {}
+    assert world.port.clients == {}
     assert not world.replica.tree.sessions
 
 
@@ -593,11 +593,11 @@ def test_a_half_closed_client_costs_no_turns_while_its_write_waits(world: World)
     caller.socket.shutdown(socket.SHUT_WR)
     world.turn()
     assert not world.port.turn(may_wait=False)
-    assert len(world.port.connections) == 1
+    assert len(world.port.clients) == 1
     caller.socket.close()
     world.finish_disk()
     world.turn()
-    assert world.port.connections == {}
+    assert world.port.clients == {}
 
 
 def test_a_broken_frame_ends_the_connection_with_one_line(world: World, caplog: pytest.LogCaptureFixture) -> None:
@@ -652,7 +652,7 @@ def test_nobody_new_gets_in_after_accepting_stopped_and_all_are_closed_at_the_en
 
 
 def test_only_clients_that_leave_a_session_open_count_as_lost(world: World) -> None:
-    world.replica.words[b"ruok"] = lambda conversation, following: b"imok"
+    world.replica.words[b"ruok"] = lambda connection, following: b"imok"
     asking = world.call()
     asking.say(b"ruok")
     asking.hang_up()

@@ -170,12 +170,12 @@ def test_answers_wait_for_a_client_that_reads_slowly_and_arrive_whole(
     assert [reply.code for reply in caller.replies()] == [0]
     for xid in range(2, 8):
         caller.say(get_data(xid, b"/big"))
-    [connection] = secure_world.port.connections.values()
-    assert connection.conversation.out_bytes > len(data)
+    [connection] = secure_world.port.clients.values()
+    assert connection.connection.out_bytes > len(data)
     replies = caller.replies()
     assert [reply.xid for reply in replies] == list(range(2, 8))
     assert all(data in reply.body for reply in replies)
-    assert connection.conversation.out_bytes == 0
+    assert connection.connection.out_bytes == 0
 
 
 def test_what_others_cause_is_sent_in_the_same_turn(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
@@ -318,7 +318,7 @@ def test_the_last_answer_is_followed_by_a_farewell(secure_world: World, alice: s
 def test_a_clients_farewell_ends_the_connection(secure_world: World, alice: ssl.SSLContext) -> None:
     caller = SecureCaller(secure_world, alice).join()
     caller.say_farewell()
-    assert not secure_world.port.connections
+    assert not secure_world.port.clients
 
 
 def test_a_handshake_may_not_take_forever(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:
@@ -327,7 +327,7 @@ def test_a_handshake_may_not_take_forever(make_secure_world: MakeSecureWorld, al
     world.pass_time(2_000)
     assert silent.is_hung_up_on
     assert Caller.read(halfway) == b""
-    assert not world.port.connections
+    assert not world.port.clients
 
 
 def test_connections_are_counted_whatever_they_speak(make_secure_world: MakeSecureWorld, alice: ssl.SSLContext) -> None:

@@ -95,7 +95,7 @@ class Guest:
     """A client, and the bytes that are on their way from it."""
 
     replica: Replica
-    conversation: ClientConnection
+    connection: ClientConnection
     unsent: bytes = b""
     frames: Frames = field(default_factory=Frames)
 
@@ -128,8 +128,8 @@ class Play:
 
     def state(self) -> list[object]:
         """Everything that the replicas hold or have put out."""
-        conversations = [guest.conversation for guest in self.guests]
-        return [*self.replicas, conversations, self.sealed, self.up, self.down]
+        connections = [guest.connection for guest in self.guests]
+        return [*self.replicas, connections, self.sealed, self.up, self.down]
 
     def steps(self, count: int) -> Iterator[str]:
         """Does one thing after the other, and names each."""
@@ -153,17 +153,17 @@ class Play:
 
     def _connect(self, replica: Replica | None = None) -> None:
         random = self._random
-        self.guests = [guest for guest in self.guests if guest.conversation.state is not ConnectionState.ENDED][-5:]
-        session_id = random.choice(self.guests).conversation.session_id if self.guests and self._is_odd() else 0
+        self.guests = [guest for guest in self.guests if guest.connection.state is not ConnectionState.ENDED][-5:]
+        session_id = random.choice(self.guests).connection.session_id if self.guests and self._is_odd() else 0
         replica = replica or random.choice(self.replicas)
-        conversation = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
+        connection = replica.open_connection((f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16)))
         if self._is_odd():
-            conversation.unsent_bytes_max = 400
-        guest = Guest(replica, conversation)
+            connection.unsent_bytes_max = 400
+        guest = Guest(replica, connection)
         guest.frames.xid = _TOP - 5 if self._is_odd() else 0
         self.guests.append(guest)
         request = ConnectRequest(0, 0, random.choice((4_000, 30_000, 30_000)), session_id, bytes(16), False)
-        replica.receive(conversation, jute.buffer(request.encode()))
+        replica.receive(connection, jute.buffer(request.encode()))
 
     def _ask(self) -> None:
         random = self._random
@@ -176,7 +176,7 @@ class Play:
                 for piece in requests if random.random() < 0.5 else [b"".join(requests)]:
                     guest.unsent += piece
                     cut = random.randint(1, len(guest.unsent)) if random.random() < 0.1 else len(guest.unsent)
-                    arrivals.append((guest.conversation, guest.unsent[:cut]))
+                    arrivals.append((guest.connection, guest.unsent[:cut]))
                     guest.unsent = guest.unsent[cut:]
         if len(arrivals) == 1:
             replica.receive(*arrivals[0])
@@ -188,13 +188,13 @@ class Play:
         while self.lookups:
             self.lookups.popleft().reply(0, b"the past")
         for guest in self.guests:
-            conversation = guest.conversation
+            connection = guest.connection
             if self._random.random() < 0.8:
-                conversation.out.clear()
-                conversation.out_bytes = 0
-                guest.replica.ready.pop(conversation, None)
-                if conversation.paused and not guest.replica.is_blocked(conversation):
-                    guest.replica.receive(conversation, b"")
+                connection.out.clear()
+                connection.out_bytes = 0
+                guest.replica.ready.pop(connection, None)
+                if connection.paused and not guest.replica.is_blocked(connection):
+                    guest.replica.receive(connection, b"")
 
     def _seal(self) -> None:
         if (sealed := self.leading.next_segment()) is not None:
@@ -248,7 +248,7 @@ class Play:
     def _upset(self) -> None:
         kind = self._random.randrange(5)
         if kind == 0:
-            self._random.choice(self.guests).conversation.on_socket_closed()
+            self._random.choice(self.guests).connection.on_socket_closed()
         elif kind == 1:
             self.leader.extend_sessions(500)
         elif kind == 2:

@@ -77,21 +77,21 @@ def plain_requests() -> bytes:
 
 def ask_and_finish(play: Play) -> None:
     for guest in play.guests:
-        guest.replica.receive(guest.conversation, plain_requests())
+        guest.replica.receive(guest.connection, plain_requests())
     play.finish()
 
 
 def test_a_wrong_argument_raises(passes: Passes) -> None:
     play = busy_play()
-    replica, conversation = play.leader, play.guests[0].conversation
-    replica.receive(conversation, plain_requests())
+    replica, connection = play.leader, play.guests[0].connection
+    replica.receive(connection, plain_requests())
     calls: dict[str, tuple[object, ...]] = {
-        "serve_all": (replica, [(conversation, plain_requests() + b"\0")], print),
+        "serve_all": (replica, [(connection, plain_requests() + b"\0")], print),
         "commit_all": (replica, replica._commits, [Proposal(UNKNOWN_TXN, None, 0, 0, 0)], 100),
         "take_forwards": (replica, play.leading, 1, 2, ((0,) * 8,), max),
         "sum_up": ({b"/": b""}, {}, {}),
         "receive_all": ([(1, 1)], {None: None}, print),
-        "send_all": ([conversation], {None: None}),
+        "send_all": ([connection], {None: None}),
     }
     # Not looked at, or handed on.
     unimportant = {("take_forwards", 0), ("take_forwards", 2), ("take_forwards", 3), ("receive_all", 2)}
@@ -111,8 +111,8 @@ def test_a_wrong_argument_raises(passes: Passes) -> None:
 def test_a_slot_that_is_empty_or_holds_something_else_never_crashes(has_learner: bool) -> None:
     def owners(play: Play) -> list[Any]:
         replica = play.replicas[-1]
-        conversation = next(guest.conversation for guest in play.guests if guest.replica is replica)
-        return [replica, replica.role, replica.tree, replica.outstanding, replica.tracker, conversation]
+        connection = next(guest.connection for guest in play.guests if guest.replica is replica)
+        return [replica, replica.role, replica.tree, replica.outstanding, replica.tracker, connection]
 
     raised = 0
     for index, owner in enumerate(owners(busy_play(has_learner=has_learner))):
@@ -135,8 +135,8 @@ def test_a_class_without_the_slots_or_an_unknown_name_binds_nothing(passes: Pass
         with pytest.raises(TypeError):
             passes.bind(**names, ROOT=None)
     play = busy_play()
-    conversation: ClientConnection = play.guests[0].conversation
-    play.leader.receive(conversation, Frames().create(b"/new"))
+    connection: ClientConnection = play.guests[0].connection
+    play.leader.receive(connection, Frames().create(b"/new"))
     play.finish()
     assert b"/new" in play.leader.tree.children[b"/"]
 

@@ -37,7 +37,7 @@ def port_with(count: int) -> Iterator[tuple[World, list[socket.socket], list[Cli
             ours.send(greeting(timeout_ms=20_000))
             world.turn()
             ours.recv(100)
-        yield world, clients, list(world.port.connections.values())
+        yield world, clients, list(world.port.clients.values())
 
 
 def story(seed: int) -> list[object]:
@@ -66,7 +66,7 @@ def story(seed: int) -> list[object]:
                     told.append(client.recv(1 << 20))
             world.turn()
             for each in connections:
-                talk = each.conversation
+                talk = each.connection
                 unsent = b"".join(talk.out)[each.sent_bytes :]
                 assert len(unsent) == talk.out_bytes
                 told.append((unsent, talk.state, talk.inbox, talk.sent, each.interest, each.is_half_closed))
@@ -88,11 +88,9 @@ def test_all_that_has_arrived_is_received_in_order_over_several_batches(passes: 
         sent = [Random(number).randbytes(size) for number, size in enumerate(sizes)]
         for client, data in zip(clients, sent, strict=True):
             client.sendall(data)
-        arrived, left = passes.receive_all(
-            [(each, IN) for each in world.port.connections], world.port.connections, print
-        )
+        arrived, left = passes.receive_all([(each, IN) for each in world.port.clients], world.port.clients, print)
         assert left == []
-        assert list(arrived) == [each.conversation for each in connections]
+        assert list(arrived) == [each.connection for each in connections]
         assert list(arrived.values()) == [data[: limits.RECEIVE_BYTES] for data in sent]
 
 
@@ -105,8 +103,8 @@ def test_python_receives_where_anything_is_special(passes: Passes) -> None:
         channel: Any = object()
         tls.channel, draining.draining_until_ms = channel, 1
         events = [(each.socket.fileno(), IN | OUT if each is writable else IN) for each in connections] + [(-1, IN)]
-        arrived, left = passes.receive_all(events, world.port.connections, print)
-        assert arrived == {plain.conversation: b"x"}
+        arrived, left = passes.receive_all(events, world.port.clients, print)
+        assert arrived == {plain.connection: b"x"}
         assert sorted(left) == sorted(events[:3] + events[4:])
         assert [each.socket.recv(9) for each in (tls, draining, writable)] == [b"x"] * 3
 
@@ -117,24 +115,24 @@ def test_a_reset_just_before_the_receive_is_reported_and_not_taken_for_an_end_of
         client.close()
         errors: list[tuple[ClientSocket, type[OSError]]] = []
         events = [(connection.socket.fileno(), IN)]
-        got = passes.receive_all(events, world.port.connections, lambda each, error: errors.append((each, type(error))))
+        got = passes.receive_all(events, world.port.clients, lambda each, error: errors.append((each, type(error))))
         assert (got, errors) == (({}, []), [(connection, ConnectionResetError)])
 
 
 def test_python_sends_where_anything_is_special(passes: Passes) -> None:
     with port_with(9) as (_, clients, connections):
         for each in connections:
-            each.conversation.send_frame(b"one")
-            each.conversation.send_frame(b"two")
+            each.connection.send_frame(b"one")
+            each.connection.send_frame(b"two")
         tls, draining, waiting, begun, paused, ended, long, plain, unknown = connections
         channel: Any = object()
         tls.channel, draining.draining_until_ms, waiting.interest, begun.sent_bytes = channel, 1, IN | OUT, 1
-        paused.conversation.paused = True
-        ended.conversation.end(None)
-        long.conversation.send_frame(bytes(limits.RECEIVE_BYTES))
-        known = {each.conversation: each for each in connections if each is not unknown}
-        assert passes.send_all([each.conversation for each in connections], known) == connections[:7]
-        assert (clients[7].recv(9), plain.conversation.out, plain.conversation.out_bytes) == (b"onetwo", [], 0)
+        paused.connection.paused = True
+        ended.connection.end(None)
+        long.connection.send_frame(bytes(limits.RECEIVE_BYTES))
+        known = {each.connection: each for each in connections if each is not unknown}
+        assert passes.send_all([each.connection for each in connections], known) == connections[:7]
+        assert (clients[7].recv(9), plain.connection.out, plain.connection.out_bytes) == (b"onetwo", [], 0)
         for client in clients[:7] + clients[8:]:
             with pytest.raises(BlockingIOError):
                 client.recv(9)

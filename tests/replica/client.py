@@ -227,7 +227,7 @@ class Client(Verbs[Answer]):
 
     def __init__(self, world: World, host: str, port: int) -> None:
         self.world = world
-        self.conversation: ClientConnection = world.replica.open_connection((host, port))
+        self.connection: ClientConnection = world.replica.open_connection((host, port))
         self.send = Sending(self)
         self.session_id = 0
         self.password = bytes(16)
@@ -237,21 +237,21 @@ class Client(Verbs[Answer]):
 
     @property
     def is_blocked(self) -> bool:
-        return self.world.replica.is_blocked(self.conversation)
+        return self.world.replica.is_blocked(self.connection)
 
     # --- bytes ------------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
         """The server receives these bytes from this client."""
-        self.world.replica.receive(self.conversation, data)
+        self.world.replica.receive(self.connection, data)
 
     def output(self) -> bytes:
         """Everything that the server has for this client since the last time."""
-        conversation = self.conversation
-        data = b"".join(conversation.out)
-        assert conversation.out_bytes == len(data), "out_bytes is the length of out"
-        conversation.out.clear()
-        conversation.out_bytes = 0
+        connection = self.connection
+        data = b"".join(connection.out)
+        assert connection.out_bytes == len(data), "out_bytes is the length of out"
+        connection.out.clear()
+        connection.out_bytes = 0
         return data
 
     def frames(self) -> list[bytes]:
@@ -266,7 +266,7 @@ class Client(Verbs[Answer]):
 
     @property
     def is_ended(self) -> bool:
-        return self.conversation.state == ConnectionState.ENDED
+        return self.connection.state == ConnectionState.ENDED
 
     # --- the handshake ----------------------------------------------------------------------------
 
@@ -296,7 +296,7 @@ class Client(Verbs[Answer]):
 
     def vanish(self) -> None:
         """The connection breaks."""
-        self.conversation.on_socket_closed()
+        self.connection.on_socket_closed()
 
     # --- requests ---------------------------------------------------------------------------------
 

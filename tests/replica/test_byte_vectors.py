@@ -32,20 +32,20 @@ def replica() -> Replica:
 
 
 @pytest.fixture
-def conversation(replica: Replica) -> ClientConnection:
+def connection(replica: Replica) -> ClientConnection:
     return replica.open_connection(("127.0.0.1", 4000))
 
 
-def exchange(replica: Replica, conversation: ClientConnection, request: str) -> str:
+def exchange(replica: Replica, connection: ClientConnection, request: str) -> str:
     """The answer to some bytes, once the disk has finished; both as hex without blanks."""
-    replica.receive(conversation, bytes.fromhex(request))
+    replica.receive(connection, bytes.fromhex(request))
     leading = replica.role
     assert isinstance(leading, LeaderRole)
     while sealed := leading.next_segment():
         replica.commit_to(sealed.last_zxid)
         replica.resume_clients()
-    answer = b"".join(conversation.out).hex()
-    conversation.out.clear()
+    answer = b"".join(connection.out).hex()
+    connection.out.clear()
     return answer
 
 
@@ -53,7 +53,7 @@ def plain(text: str) -> str:
     return text.replace(" ", "")
 
 
-def test_a_session_goes_as_recorded(replica: Replica, conversation: ClientConnection) -> None:
+def test_a_session_goes_as_recorded(replica: Replica, connection: ClientConnection) -> None:
     for request, answer in (
         (CONNECT, CONNECTED),
         ("0000000f 00000001 00000003 00000002 2f61 01", "00000010 00000001 0000000000000001 ffffff9b"),
@@ -72,14 +72,14 @@ def test_a_session_goes_as_recorded(replica: Replica, conversation: ClientConnec
         ),
         ("00000008 00000003 fffffff5", "00000010 00000003 0000000000000004 00000000"),
     ):
-        assert exchange(replica, conversation, request) == plain(answer)
+        assert exchange(replica, connection, request) == plain(answer)
 
 
-def test_an_unknown_session_is_refused_as_recorded(replica: Replica, conversation: ClientConnection) -> None:
+def test_an_unknown_session_is_refused_as_recorded(replica: Replica, connection: ClientConnection) -> None:
     request = CONNECT.replace("00007530 0000000000000000", "00007530 0000000000000007")
-    assert exchange(replica, conversation, request) == plain(REFUSED)
+    assert exchange(replica, connection, request) == plain(REFUSED)
 
 
-def test_an_old_client_gets_no_read_only_byte(replica: Replica, conversation: ClientConnection) -> None:
+def test_an_old_client_gets_no_read_only_byte(replica: Replica, connection: ClientConnection) -> None:
     request = plain(CONNECT).replace("0000002d", "0000002c")[:-2]
-    assert exchange(replica, conversation, request) == plain(CONNECTED).replace("00000025", "00000024")[:-2]
+    assert exchange(replica, connection, request) == plain(CONNECTED).replace("00000025", "00000024")[:-2]

@@ -109,7 +109,7 @@ def withheld_events(client: Client, number: int) -> None:
 
 
 def half_a_request(client: Client, number: int) -> None:
-    client.receive(LONG[:9_000] if client.conversation.has_input else jute.int32(1_000_000))
+    client.receive(LONG[:9_000] if client.connection.has_input else jute.int32(1_000_000))
 
 
 def identities(client: Client, number: int) -> None:
@@ -149,7 +149,7 @@ def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
         for client in greedy:
             if not client.is_ended:
                 load(client, next(numbers))
-                world.replica.is_blocked(client.conversation)  # as the port asks after each turn
+                world.replica.is_blocked(client.connection)  # as the port asks after each turn
         world.run_disk()
         world.segments.clear()
         world.pass_time(10)
@@ -187,7 +187,7 @@ def test_a_watch_that_is_refused_gets_system_error_and_is_not_set(world: World) 
     assert world.replica.watches.watch_count == taken
     assert [client.get_data(path).code, client.create(b"/new").code] == [OK, OK]
     (notice,) = world.replica.notices
-    assert f"refused to 127.0.0.1:{client.conversation.peer[1]}" in notice
+    assert f"refused to 127.0.0.1:{client.connection.peer[1]}" in notice
 
 
 def test_a_client_may_watch_again_once_it_has_removed_watches(world: World) -> None:
@@ -204,7 +204,7 @@ def test_a_client_that_holds_far_less_gets_its_watches_at_the_cost_of_the_larges
     world.pass_time(10)
     assert fill_with_watches(second) > taken // 2
     assert first.is_ended
-    assert "this connection holds the most" in str(first.conversation.end_reason)
+    assert "this connection holds the most" in str(first.connection.end_reason)
     assert first.reconnect().session_id == first.session_id
 
 
@@ -245,10 +245,10 @@ def test_the_answers_of_an_ended_connection_count_until_its_socket_is_closed(wor
     leaving, other = world.client(), world.client()
     leaving.send.multi_read(*[Ops.get_data(b"/long")] * 15)
     leaving.receive(jute.int32(-1))
-    assert leaving.is_ended and leaving.conversation.out
+    assert leaving.is_ended and leaving.connection.out
     world.replica.ready.clear()
     assert other.multi_read(*[Ops.get_data(b"/long")] * 6).code == OK
-    assert not leaving.conversation.out and leaving.conversation in world.replica.ready
+    assert not leaving.connection.out and leaving.connection in world.replica.ready
 
 
 def test_the_address_that_holds_the_most_yields_however_it_spreads_its_load(world: World) -> None:

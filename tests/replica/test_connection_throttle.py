@@ -49,7 +49,7 @@ def test_a_client_without_a_token_is_disconnected_and_may_come_again() -> None:
     late = world.stranger()
     late.greet()
     assert late.is_ended
-    assert "connection_throttle_tokens" in (late.conversation.end_reason or "")
+    assert "connection_throttle_tokens" in (late.connection.end_reason or "")
     world.replica.now_ms += 1000
     assert world.client().create(b"/n").code == 0
 

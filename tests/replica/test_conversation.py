@@ -291,7 +291,7 @@ def test_bytes_after_the_last_field_are_ignored(client: Client) -> None:
 def test_a_frame_of_impossible_length_ends_the_conversation_with_a_reason(client: Client, length: int) -> None:
     client.receive(jute.int32(length))
     assert client.is_ended
-    assert str(length) in (client.conversation.end_reason or "")
+    assert str(length) in (client.connection.end_reason or "")
     assert client.output() == b""
 
 
@@ -321,12 +321,12 @@ def test_the_largest_frame_may_be_set(make_world: type[World]) -> None:
 def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> None:
     client.send.close()
     client.send.create(b"/never")
-    assert client.conversation.state == ConnectionState.CLOSING
+    assert client.connection.state == ConnectionState.CLOSING
     client.world.run_disk()
     (answer,) = client.answers()
     assert (answer.zxid, answer.code, answer.body) == (2, 0, b"")
     assert client.is_ended
-    assert client.conversation.end_reason is None
+    assert client.connection.end_reason is None
     assert b"/never" not in client.world.tree.records
 
 
@@ -345,7 +345,7 @@ def test_a_connection_that_is_lost_forgets_its_answers_but_not_its_writes(client
     client.world.run_disk()
     assert client.output() == b""
     assert b"/a" in client.world.tree.records
-    assert not client.world.replica.conversations
+    assert not client.world.replica.connections
     assert client.session_id in client.world.tree.sessions
 
 
@@ -356,18 +356,18 @@ def test_whoever_has_bytes_to_send_is_ready(client: Client) -> None:
     other.send.set_data(b"/", b"x")
     assert list(client.world.replica.ready) == []
     client.world.run_disk()
-    assert list(client.world.replica.ready) == [client.conversation, other.conversation]
+    assert list(client.world.replica.ready) == [client.connection, other.connection]
 
 
 def test_a_slow_reader_of_answers_is_not_read(client: Client) -> None:
     client.create(b"/a", bytes(1 << 19))
     request = jute.buffer(jute.int32(1) + jute.int32(Opcode.GET_DATA) + jute.buffer(b"/a") + b"\0")
     client.receive(request * 4)
-    conversation = client.conversation
+    connection = client.connection
     assert client.is_blocked
     answered = len(client.answers())
     assert answered == 2
-    while client.is_blocked or conversation.has_input:
+    while client.is_blocked or connection.has_input:
         answered += len(client.answers())
         client.receive(b"")
     assert answered + len(client.answers()) == 4
@@ -377,13 +377,13 @@ def test_a_slow_reader_of_events_is_cut_off(world: World) -> None:
     watcher = world.client()
     watcher.add_watch(b"/", 1)
     path = b"/" + bytes([97]) * 1_000_000
-    conversation = watcher.conversation
+    connection = watcher.connection
     for _ in range(limits.UNSENT_BYTES_MAX // len(path) + 2):
-        conversation.send_event(event_frame(3, path, 1))
+        connection.send_event(event_frame(3, path, 1))
     assert watcher.is_ended
-    assert "does not read" in (conversation.end_reason or "")
-    assert conversation.out == []
-    assert not world.replica.watches.has(b"/", conversation, 3)
+    assert "does not read" in (connection.end_reason or "")
+    assert connection.out == []
+    assert not world.replica.watches.has(b"/", connection, 3)
 
 
 def test_reads_after_a_write_cannot_fill_the_memory(client: Client) -> None:
@@ -392,43 +392,43 @@ def test_reads_after_a_write_cannot_fill_the_memory(client: Client) -> None:
     for _ in range(1_000):
         client.send.get_data(b"/big")
     client.world.run_disk()
-    assert client.conversation.out_bytes <= limits.UNSENT_BYTES_MAX + (2 << 20)
+    assert client.connection.out_bytes <= limits.UNSENT_BYTES_MAX + (2 << 20)
 
 
 # --- figures --------------------------------------------------------------------------------------
 
 
 def test_a_conversation_counts_what_it_receives_and_sends(client: Client) -> None:
-    conversation = client.conversation
+    connection = client.connection
     client.create(b"/a")
     client.world.replica.now_ms += 7
     client.get_data(b"/a")
-    assert (conversation.received, conversation.sent) == (3, 3)
-    assert (conversation.last_opcode, conversation.last_xid, conversation.last_zxid) == (Opcode.GET_DATA, 2, 2)
-    conversation.reset_statistics()
-    assert (conversation.received, conversation.sent, conversation.last_xid, conversation.last_zxid) == (0, 0, -1, -1)
+    assert (connection.received, connection.sent) == (3, 3)
+    assert (connection.last_opcode, connection.last_xid, connection.last_zxid) == (Opcode.GET_DATA, 2, 2)
+    connection.reset_statistics()
+    assert (connection.received, connection.sent, connection.last_xid, connection.last_zxid) == (0, 0, -1, -1)
 
 
 def test_a_client_that_only_reads_has_answers_to_show(client: Client) -> None:
     reader = client.world.client()
-    conversation = reader.conversation
-    assert (conversation.last_opcode, conversation.last_xid) == (Opcode.CREATE_SESSION, 0)
-    zxid = conversation.last_zxid
+    connection = reader.connection
+    assert (connection.last_opcode, connection.last_xid) == (Opcode.CREATE_SESSION, 0)
+    zxid = connection.last_zxid
     assert zxid == client.world.replica.tree.zxid
     client.create(b"/a")
     client.world.replica.now_ms += 7
     reader.get_data(b"/a")
-    assert conversation.last_zxid == zxid + 1
-    assert conversation.last_response_ms == client.world.replica.now_ms
-    assert conversation.last_latency_ms == 0
+    assert connection.last_zxid == zxid + 1
+    assert connection.last_response_ms == client.world.replica.now_ms
+    assert connection.last_latency_ms == 0
 
 
 def test_latency_is_from_reading_to_the_answer(client: Client) -> None:
     client.send.create(b"/a")
     client.world.replica.now_ms += 25
     client.world.run_disk()
-    conversation, figures = client.conversation, client.world.replica.figures
-    assert (conversation.last_latency_ms, conversation.latency_max_ms, conversation.latency_total_ms) == (25, 25, 25)
+    connection, figures = client.connection, client.world.replica.figures
+    assert (connection.last_latency_ms, connection.latency_max_ms, connection.latency_total_ms) == (25, 25, 25)
     assert (figures.update_count, figures.update_total_ms, figures.latency_max_ms) == (1, 25, 25)
     assert figures.proposals == 2
     figures.reset()

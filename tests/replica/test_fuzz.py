@@ -113,7 +113,7 @@ def test_random_bytes_in_place_of_a_handshake(make_world: type[World], data: byt
 def test_random_bytes_in_place_of_requests(make_world: type[World], data: bytes) -> None:
     client = make_world().client()
     client.receive(data)
-    assert not client.is_ended or client.conversation.end_reason or client.answers()
+    assert not client.is_ended or client.connection.end_reason or client.answers()
     check_that_others_are_served(client.world)
 
 
@@ -153,7 +153,7 @@ def test_bytes_in_pieces_are_as_good_as_whole(
         for chunk in chunks:
             client.receive(chunk)
         client.world.run_disk()
-        outputs.append((client.output(), client.conversation.received, client.world.tree.records))
+        outputs.append((client.output(), client.connection.received, client.world.tree.records))
     assert outputs[0] == outputs[1] == outputs[2]
 
 
@@ -191,6 +191,6 @@ def send_set(client: Client, xid: int, body: bytes, is_quick: bool) -> None:
     if is_quick:
         client.receive(framed((Opcode.SET_DATA, body), xid))
         return
-    conversation, replica = client.conversation, client.world.replica
-    proposal = replica.role.propose_request(conversation, xid, Opcode.SET_DATA, jute.Reader(body))
-    conversation.waiting.append(proposal)
+    connection, replica = client.connection, client.world.replica
+    proposal = replica.role.propose_request(connection, xid, Opcode.SET_DATA, jute.Reader(body))
+    connection.waiting.append(proposal)

@@ -115,7 +115,7 @@ class Play:
         """Answers come in the order of requests, and no zxid goes back."""
         if client.session_id == 0:
             client.output()  # The answer to its ConnectRequest, if anything.
-            client.session_id = client.conversation.session_id
+            client.session_id = client.connection.session_id
             return
         answers = client.answers()
         assert [answer.xid for answer in answers] == sorted(answer.xid for answer in answers)

@@ -68,7 +68,7 @@ def test_a_request_that_memory_has_no_room_for_is_not_waited_for(world: World) -
     begin(client, 100 * MIB // COPIES + 1)
     begin(other, 100 * MIB // COPIES)
     assert client.is_ended and not other.is_ended
-    assert "MiB are left" in str(client.conversation.end_reason)
+    assert "MiB are left" in str(client.connection.end_reason)
 
 
 def test_who_has_no_session_yet_has_no_long_requests(world: World) -> None:

@@ -107,7 +107,7 @@ def test_a_client_that_was_joining_is_sent_away_and_may_try_again(client: Client
     client.world.lose()
     assert stranger.is_ended
     assert stranger.output() == b""
-    assert "disk is full" in (stranger.conversation.end_reason or "")
+    assert "disk is full" in (stranger.connection.end_reason or "")
     assert client.world.client().session_id
 
 

@@ -154,7 +154,7 @@ def test_a_client_that_does_not_read_costs_bounded_memory_and_is_told_so(monkeyp
     for _ in range(100):
         writer.set_data(TOP, bytes(20_000))
     (feed,) = world.replica.mirrors.streams[TOP]
-    assert feed.queued_bytes + follower.client.conversation.out_bytes < 150_000 + wire.WINDOW_BYTES
+    assert feed.queued_bytes + follower.client.connection.out_bytes < 150_000 + wire.WINDOW_BYTES
     follower.read_all()
     assert follower.status is Status.OVERRUN
     assert [change.znode.stat.version for change in follower.changes] == list(range(1, len(follower.changes) + 1))
@@ -250,7 +250,7 @@ def test_many_unread_first_copies_do_not_each_keep_the_old_tree(monkeypatch: pyt
     for path in paths:
         writer.set_data(path, b"new")
     world.pass_time(3_000)
-    assert sum(feed.conversation is greedy.conversation for feed in world.replica.mirrors.streams[TOP]) == 2
+    assert sum(feed.connection is greedy.connection for feed in world.replica.mirrors.streams[TOP]) == 2
     frames = [each for each in greedy.take() if isinstance(each, Answer) and each.xid == XID_MIRROR]
     assert [HEAD.unpack_from(frame.body)[1] for frame in frames].count(Status.OVERRUN) == 8
     modest.read_all()

@@ -127,16 +127,16 @@ def test_only_who_has_a_session_is_sent_away_when_a_server_looks() -> None:
 
 def test_nobody_asks_a_server_that_serves_nobody() -> None:
     replica = learner()
-    role, conversation = replica.role, replica.open_connection(("127.0.0.1", 1))
+    role, connection = replica.role, replica.open_connection(("127.0.0.1", 1))
     assert not role.is_serving
     assert not role.has_session(1)
     assert not role.touch(1)
     assert not replica.touch(1)
     asked = [
-        lambda: role.propose_request(conversation, 1, Opcode.DELETE, Reader(b"")),
-        lambda: role.propose_set(conversation, 1, b"", 0, 0, -1),
-        lambda: role.propose_create(conversation, 1, Opcode.CREATE, b"", 0, 0, -1),
-        lambda: role.sync(conversation, 1, b""),
+        lambda: role.propose_request(connection, 1, Opcode.DELETE, Reader(b"")),
+        lambda: role.propose_set(connection, 1, b"", 0, 0, -1),
+        lambda: role.propose_create(connection, 1, Opcode.CREATE, b"", 0, 0, -1),
+        lambda: role.sync(connection, 1, b""),
     ]
     for ask in asked:
         with pytest.raises(AssertionError, match="without a leader"):

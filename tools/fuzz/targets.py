@@ -237,7 +237,7 @@ def _play_stream(chosen: int, data: bytes) -> None:
         for piece in pieces:
             stranger.receive(piece)
         world.settle()
-        outcomes.append((stranger.output, stranger.conversation.state, world.replica.tree.records))
+        outcomes.append((stranger.output, stranger.connection.state, world.replica.tree.records))
         world.check()
     assert outcomes[0] == outcomes[-1], "what arrives in pieces is answered otherwise than the whole"
 

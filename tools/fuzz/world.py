@@ -73,7 +73,7 @@ class FuzzWorld:
         """One that has asked for a session, and got its answer."""
         client = self.stranger()
         request = ConnectRequest(0, 0, _TIMEOUT_MS, session_id, password, False)
-        self.replica.receive(client.conversation, jute.buffer(request.encode()))
+        self.replica.receive(client.connection, jute.buffer(request.encode()))
         self.settle()
         assert len(client.output) == _CONNECT_REPLY_BYTES, f"a ConnectResponse of {len(client.output)} bytes"
         client.password = client.output[20:36]
@@ -82,7 +82,7 @@ class FuzzWorld:
 
     def reconnect(self, client: FuzzedClient) -> FuzzedClient:
         """The same session on a new connection, while the old one is still open."""
-        return self.client(client.conversation.session_id, client.password)
+        return self.client(client.connection.session_id, client.password)
 
     # --- the disk and the clock -------------------------------------------------------------------
 
@@ -131,7 +131,7 @@ class FuzzWorld:
         for client in self.clients:
             client.hang_up()
         assert self.replica.watches.watch_count == 0, "a watch outlives its connection"
-        assert not self.replica.conversations, "a conversation outlives its connection"
+        assert not self.replica.connections, "a conversation outlives its connection"
         self.pass_time(1 << 20)
         self.settle()
         assert not self.replica.tree.sessions, "a session outlives its timeout"
@@ -162,8 +162,8 @@ class FuzzedClient:
         password: of its session.
     """
 
-    def __init__(self, world: FuzzWorld, conversation: ClientConnection) -> None:
-        self.conversation = conversation
+    def __init__(self, world: FuzzWorld, connection: ClientConnection) -> None:
+        self.connection = connection
         self.output = b""
         self.password = bytes(16)
         self._world = world
@@ -189,43 +189,39 @@ class FuzzedClient:
             self._may_be_cut = True
 
     def _feed(self, data: bytes) -> None:
-        while self._world.replica.is_blocked(self.conversation) and self.conversation.state == ConnectionState.SERVING:
+        while self._world.replica.is_blocked(self.connection) and self.connection.state == ConnectionState.SERVING:
             if not self._world.run_disk(1) and not self.read():
                 break
-        self._world.replica.receive(self.conversation, data)
+        self._world.replica.receive(self.connection, data)
 
     def read(self) -> bool:
         """Take what there is, and let the conversation go on; whether there was anything."""
-        conversation, replica = self.conversation, self._world.replica
-        came = b"".join(conversation.out)
-        assert len(came) == conversation.out_bytes, "the count of unsent bytes is wrong"
+        connection, replica = self.connection, self._world.replica
+        came = b"".join(connection.out)
+        assert len(came) == connection.out_bytes, "the count of unsent bytes is wrong"
         self.output += came
-        conversation.out.clear()
-        conversation.out_bytes = 0
-        if (
-            conversation.paused
-            and not replica.is_blocked(conversation)
-            and conversation.state == ConnectionState.SERVING
-        ):
-            replica.receive(conversation, b"")
+        connection.out.clear()
+        connection.out_bytes = 0
+        if connection.paused and not replica.is_blocked(connection) and connection.state == ConnectionState.SERVING:
+            replica.receive(connection, b"")
             return True
         return bool(came)
 
     def hang_up(self) -> None:
         self._may_be_cut = True
-        self.conversation.on_socket_closed()
+        self.connection.on_socket_closed()
 
     def check(self) -> None:
         """All due answers came, in order; or the conversation has ended, and what came until then is right."""
-        conversation = self.conversation
-        is_over = conversation.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
-        assert is_over or not conversation.waiting, f"{conversation!r} waits for ever"
+        connection = self.connection
+        is_over = connection.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
+        assert is_over or not connection.waiting, f"{connection!r} waits for ever"
         if self._may_be_cut:
             return
         answered = [xid for xid, code, body in self._replies() if xid in self._due]
         assert answered == self._due[: len(answered)], f"{answered} answered where {self._due} were due"
-        is_over = is_over or conversation.session_id not in self._world.replica.tree.sessions
-        assert is_over or answered == self._due, f"{conversation!r} was not answered {self._due[len(answered) :]}"
+        is_over = is_over or connection.session_id not in self._world.replica.tree.sessions
+        assert is_over or answered == self._due, f"{connection!r} was not answered {self._due[len(answered) :]}"
 
     def _replies(self) -> Iterator[tuple[int, int, bytes]]:
         """The answers: xid, code, body. Events are looked at, and left out."""

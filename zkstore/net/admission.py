@@ -29,7 +29,7 @@ immediately.
 class _Address:
     """The connections from one address. `next_scan_ms` delays the next scan after one that found no dead client."""
 
-    connections: set[ClientSocket] = field(default_factory=set)
+    clients: set[ClientSocket] = field(default_factory=set)
     next_scan_ms: int = 0
 
 
@@ -42,18 +42,18 @@ class Admission:
         self._count = 0
         self._by_host: dict[str, _Address] = {}
 
-    def add(self, connection: ClientSocket) -> None:
+    def add(self, client: ClientSocket) -> None:
         """Count a newly opened connection."""
         self._count += 1
-        self._by_host.setdefault(connection.conversation.peer[0], _Address()).connections.add(connection)
+        self._by_host.setdefault(client.connection.peer[0], _Address()).clients.add(client)
 
-    def remove(self, connection: ClientSocket) -> None:
+    def remove(self, client: ClientSocket) -> None:
         """Stop counting a closed connection."""
         self._count -= 1
-        host = connection.conversation.peer[0]
-        connections = self._by_host[host].connections
-        connections.remove(connection)
-        if not connections:
+        host = client.connection.peer[0]
+        clients = self._by_host[host].clients
+        clients.remove(client)
+        if not clients:
             del self._by_host[host]
 
     def refusal(self, host: str, now_ms: int) -> str | None:
@@ -70,7 +70,7 @@ class Admission:
     def _too_many(self, host: str) -> str | None:
         settings, count = self._settings, self._count
         limit = settings.connections_per_address_max
-        if limit and host in self._by_host and len(self._by_host[host].connections) >= limit:
+        if limit and host in self._by_host and len(self._by_host[host].clients) >= limit:
             return f"there are already {limit} connections from this address (maxClientCnxns)"
         limit = settings.connections_max
         if limit and count >= limit:
@@ -88,17 +88,17 @@ def _find_dead(address: _Address, now_ms: int) -> ClientSocket | None:
     """
     if now_ms < address.next_scan_ms:
         return None
-    silences = {connection: _dead_for_ms(connection) for connection in address.connections}
+    silences = {client: _dead_for_ms(client) for client in address.clients}
     longest = max(silences, key=silences.__getitem__)
     if silences[longest]:
         return longest
     address.next_scan_ms = now_ms + _SCAN_INTERVAL_MS
-    tcp_state.probe(connection.socket for connection in address.connections)
+    tcp_state.probe(client.socket for client in address.clients)
     return None
 
 
-def _dead_for_ms(connection: ClientSocket) -> int:
+def _dead_for_ms(client: ClientSocket) -> int:
     """Return how long a dead connection has been idle (at least 1), or 0 if it may still be alive."""
-    silence_ms = tcp_state.silence_ms(connection.socket)
-    is_silent = silence_ms > connection.conversation.timeout_ms * 2 // 3 > 0
-    return max(silence_ms, 1) if is_silent or not tcp_state.is_open(connection.socket) else 0
+    silence_ms = tcp_state.silence_ms(client.socket)
+    is_silent = silence_ms > client.connection.timeout_ms * 2 // 3 > 0
+    return max(silence_ms, 1) if is_silent or not tcp_state.is_open(client.socket) else 0

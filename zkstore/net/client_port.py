@@ -98,7 +98,7 @@ class ClientPort:
         before_wait: Callable[[], float],
         certificates: Certificates | None = None,
     ) -> None:
-        self.connections: dict[int, ClientSocket] = {}
+        self.clients: dict[int, ClientSocket] = {}
         self._replica = replica
         self._receive_all = self._receive_plain if replica.extension is None else replica.extension.receive_all
         self._send_all = self._send_plain if replica.extension is None else replica.extension.send_all
@@ -115,7 +115,7 @@ class ClientPort:
         )
         self._acceptor.listen_on(listeners)
         self._sources: dict[int, Callable[[], None]] = {}
-        self._by_conversation: dict[ClientConnection, ClientSocket] = {}
+        self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
@@ -162,7 +162,7 @@ class ClientPort:
             if wait_s and not events:
                 return False
         self._clock()
-        is_sampling = self._is_sampling and not self.connections.keys().isdisjoint(dict(events))
+        is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
@@ -216,43 +216,43 @@ class ClientPort:
 
     def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
         """Serve one batch: receive from all, process all, then send to all. Other sources are added to `reports`."""
-        connections = self.connections
-        plain, events = self._receive_all(events, connections, self._handle_error)
+        clients = self.clients
+        plain, events = self._receive_all(events, clients, self._handle_error)
         if plain:
             self._replica.receive_all(plain.items())
             if self._is_sampling:
-                self.traffic.sample([(self._by_conversation[each], data) for each, data in plain.items()])
+                self.traffic.sample([(self._by_connection[each], data) for each, data in plain.items()])
             self._flush_all(plain)
         if not events:
             return
         arrived: list[tuple[ClientSocket, bytes]] = []
         for descriptor, event in events:
-            connection = connections.get(descriptor)
-            if connection is not None:
-                if event & ~_OUT and (data := self._receive(connection)):
-                    arrived.append((connection, data))
+            client = clients.get(descriptor)
+            if client is not None:
+                if event & ~_OUT and (data := self._receive(client)):
+                    arrived.append((client, data))
                 if event & _OUT:
-                    self._flush(connection)
+                    self._flush(client)
             elif descriptor in self._sources:
                 reports.append(self._sources[descriptor])
             elif descriptor in self._acceptor:
                 self._accept(descriptor)
-        for connection, data in arrived:
-            if connection.channel is None:
-                self._replica.receive(connection.conversation, data)
+        for client, data in arrived:
+            if client.channel is None:
+                self._replica.receive(client.connection, data)
             else:
-                self._receive_tls(connection, connection.channel, data)
+                self._receive_tls(client, client.channel, data)
         if self._is_sampling and arrived:
             self.traffic.sample(arrived)
-        for connection, _ in arrived:
-            self._flush(connection)
-            if connection.channel is not None and connection.channel.is_closed:
-                self._handle_eof(connection)
+        for client, _ in arrived:
+            self._flush(client)
+            if client.channel is not None and client.channel.is_closed:
+                self._handle_eof(client)
 
     def _receive_plain(
         self,
         events: Sequence[tuple[int, int]],
-        connections: Mapping[int, ClientSocket],
+        clients: Mapping[int, ClientSocket],
         break_off: Callable[[ClientSocket, OSError], None],
     ) -> tuple[dict[ClientConnection, bytes], list[tuple[int, int]]]:
         """Receive from plaintext connections, and return the data and the events that were not handled.
@@ -261,174 +261,165 @@ class ClientPort:
         """
         arrived, left = {}, []
         for descriptor, event in events:
-            connection = connections.get(descriptor)
-            if (
-                connection is not None
-                and event == _IN
-                and connection.channel is None
-                and connection.draining_until_ms is None
-            ):
+            client = clients.get(descriptor)
+            if client is not None and event == _IN and client.channel is None and client.draining_until_ms is None:
                 try:
-                    if data := connection.socket.recv(limits.RECEIVE_BYTES):
-                        arrived[connection.conversation] = data
+                    if data := client.socket.recv(limits.RECEIVE_BYTES):
+                        arrived[client.connection] = data
                         continue
                 except BlockingIOError:
                     continue
                 except OSError as error:
-                    break_off(connection, error)
+                    break_off(client, error)
                     continue
             left.append((descriptor, event))
         return arrived, left
 
-    def _receive(self, connection: ClientSocket) -> bytes:
+    def _receive(self, client: ClientSocket) -> bytes:
         """Return the client's next bytes, or b"" if there are none or its input is being discarded."""
         try:
-            data = connection.socket.recv(limits.RECEIVE_BYTES)
+            data = client.socket.recv(limits.RECEIVE_BYTES)
         except BlockingIOError:
             return b""
         except OSError as error:
-            self._handle_error(connection, error)
+            self._handle_error(client, error)
             return b""
         if not data:
-            self._handle_eof(connection)
-        return data if connection.draining_until_ms is None else b""
+            self._handle_eof(client)
+        return data if client.draining_until_ms is None else b""
 
-    def _handle_eof(self, connection: ClientSocket) -> None:
+    def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
-        if (
-            connection.is_half_closed
-            or connection.draining_until_ms is not None
-            or not _has_pending_replies(connection.conversation)
-        ):
-            self._lose(connection, None)
+        if client.is_half_closed or client.draining_until_ms is not None or not _has_pending_replies(client.connection):
+            self._lose(client, None)
         else:
-            connection.is_half_closed = True
-            self._set_interest(connection, 0)
-            self._flush(connection)
+            client.is_half_closed = True
+            self._set_interest(client, 0)
+            self._flush(client)
 
-    def _receive_tls(self, connection: ClientSocket, channel: ClientTls, data: bytes) -> None:
-        conversation = connection.conversation
-        if connection.may_be_plain:
-            connection.may_be_plain = False
+    def _receive_tls(self, client: ClientSocket, channel: ClientTls, data: bytes) -> None:
+        connection = client.connection
+        if client.may_be_plain:
+            client.may_be_plain = False
             if data[0] != TLS_FIRST_BYTE:
-                connection.channel = None
-                self._replica.receive(conversation, data)
+                client.channel = None
+                self._replica.receive(connection, data)
                 return
         try:
             requests = channel.decrypt(data)
             if self._is_sampling:
                 self.traffic.request = requests
-            self._replica.receive(conversation, requests)
+            self._replica.receive(connection, requests)
         except ProtocolError as error:
-            self.traffic.failed_handshakes += conversation.state is ConnectionState.HANDSHAKE
-            conversation.end(str(error))
-        conversation.out_bytes += channel.queue_outgoing(conversation.out)
+            self.traffic.failed_handshakes += connection.state is ConnectionState.HANDSHAKE
+            connection.end(str(error))
+        connection.out_bytes += channel.queue_outgoing(connection.out)
 
     # --- sending --------------------------------------------------------------------------------
 
     def send_early(self) -> None:
         """Send the replies that are ready. Input that was blocked on them is left for `settle`."""
         ready = self._replica.ready
-        for conversation in list(ready):
-            connection = self._by_conversation.get(conversation)
-            if connection is None or not conversation.out or not self._send(connection):
+        for connection in list(ready):
+            client = self._by_connection.get(connection)
+            if client is None or not connection.out or not self._send(client):
                 continue
-            if connection.interest == _IN and conversation.state is _SERVING and not conversation.paused:
-                del ready[conversation]
+            if client.interest == _IN and connection.state is _SERVING and not connection.paused:
+                del ready[connection]
 
-    def _flush_all(self, conversations: Iterable[ClientConnection]) -> None:
-        for left in self._send_all(conversations, self._by_conversation):
+    def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
+        for left in self._send_all(connections, self._by_connection):
             if left.socket.fileno() >= 0:
                 self._flush(left)
 
     def _send_plain(
-        self, conversations: Iterable[ClientConnection], connections: dict[ClientConnection, ClientSocket]
+        self, connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket]
     ) -> list[ClientSocket]:
         """Send replies on the plaintext fast path, and return the connections that still need `_flush`."""
         left = []
-        for conversation in conversations:
-            connection = connections.get(conversation)
-            if connection is None:
+        for connection in connections:
+            client = clients.get(connection)
+            if client is None:
                 continue
             if (
-                conversation.state is _SERVING
-                and connection.interest == _IN
-                and connection.channel is None
-                and not (conversation.paused or connection.sent_bytes)
-                and conversation.out_bytes <= limits.RECEIVE_BYTES
+                connection.state is _SERVING
+                and client.interest == _IN
+                and client.channel is None
+                and not (connection.paused or client.sent_bytes)
+                and connection.out_bytes <= limits.RECEIVE_BYTES
             ):
-                out = conversation.out
+                out = connection.out
                 if not out:
                     continue
                 data = b"".join(out)
                 try:
-                    sent = connection.socket.send(data)
+                    sent = client.socket.send(data)
                 except BlockingIOError:
                     sent = 0
                 except OSError as error:
-                    self._handle_error(connection, error)
+                    self._handle_error(client, error)
                     continue
                 if sent == len(data):
                     out.clear()
-                    conversation.out_bytes = 0
+                    connection.out_bytes = 0
                     continue
                 if sent:
                     out[:] = [data]
-                    connection.sent_bytes, conversation.out_bytes = sent, len(data) - sent
-            left.append(connection)
+                    client.sent_bytes, connection.out_bytes = sent, len(data) - sent
+            left.append(client)
         return left
 
-    def _flush(self, connection: ClientSocket) -> None:
+    def _flush(self, client: ClientSocket) -> None:
         """Send the queued output, and resume any input that was blocked on it."""
-        conversation = connection.conversation
+        connection = client.connection
         while True:
-            if conversation.out and not self._send(connection):
+            if connection.out and not self._send(client):
                 break
-            if not conversation.paused:
-                if connection.interest == _IN and conversation.state is _SERVING:
+            if not connection.paused:
+                if client.interest == _IN and connection.state is _SERVING:
                     return  # Everything is sent, and no input is waiting.
                 break
-            if self._replica.is_blocked(conversation) or conversation.state is not _SERVING:
+            if self._replica.is_blocked(connection) or connection.state is not _SERVING:
                 break
-            self._replica.receive(conversation, b"")
-            if not conversation.out:
+            self._replica.receive(connection, b"")
+            if not connection.out:
                 break
-        if connection.socket.fileno() < 0:
+        if client.socket.fileno() < 0:
             return
-        if conversation.state is _ENDED and not conversation.out:
-            self._finish(connection)
+        if connection.state is _ENDED and not connection.out:
+            self._finish(client)
             return
-        if connection.is_half_closed and not _has_pending_replies(conversation):
-            self._lose(connection, None)
+        if client.is_half_closed and not _has_pending_replies(connection):
+            self._lose(client, None)
             return
-        is_reading = not (self._replica.is_blocked(conversation) or connection.is_half_closed)
-        self._set_interest(connection, (_IN if is_reading else 0) | (_OUT if conversation.out else 0))
+        is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
+        self._set_interest(client, (_IN if is_reading else 0) | (_OUT if connection.out else 0))
 
-    def _set_interest(self, connection: ClientSocket, interest: int) -> None:
-        if interest != connection.interest:
-            connection.interest = interest
-            self._epoll.modify(connection.socket.fileno(), interest)
+    def _set_interest(self, client: ClientSocket, interest: int) -> None:
+        if interest != client.interest:
+            client.interest = interest
+            self._epoll.modify(client.socket.fileno(), interest)
 
-    def _send(self, connection: ClientSocket) -> bool:
+    def _send(self, client: ClientSocket) -> bool:
         """Send as much as the socket accepts, and return whether everything was sent."""
-        conversation = connection.conversation
+        connection = client.connection
         has_progress = False
         try:
-            while conversation.out:
-                sent, is_full = _send_some(connection)
+            while connection.out:
+                sent, is_full = _send_some(client)
                 has_progress = has_progress or sent > 0
                 if is_full:
                     break
         except BlockingIOError:
             pass
         except OSError as error:
-            self._handle_error(connection, error)
+            self._handle_error(client, error)
             return False
-        if not conversation.out:
-            conversation.out_bytes = 0
+        if not connection.out:
+            connection.out_bytes = 0
             return True
-        if has_progress and conversation.session_id:
-            self._replica.touch(conversation.session_id)  # a slow reader counts as alive while it keeps reading
+        if has_progress and connection.session_id:
+            self._replica.touch(connection.session_id)  # a slow reader counts as alive while it keeps reading
         return False
 
     # --- accepting ------------------------------------------------------------------------------
@@ -461,79 +452,79 @@ class ClientPort:
             connected.close()
             raise ConnectionRefusedError(refusal)
         self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
-        conversation = self.connections[connected.fileno()].conversation
-        conversation.is_preauthenticated = True
-        add_identities(self._replica, conversation, identities)
+        connection = self.clients[connected.fileno()].connection
+        connection.is_preauthenticated = True
+        add_identities(self._replica, connection, identities)
 
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
         accepted.setblocking(False)
         if accepted.family != socket.AF_UNIX:
             with contextlib.suppress(OSError):  # macOS refuses options once the client has reset the connection.
                 accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        conversation = self._replica.open_connection((host, port), fixed_bytes)
-        connection = ClientSocket(accepted, conversation, _IN, self._replica.now_ms)
+        connection = self._replica.open_connection((host, port), fixed_bytes)
+        client = ClientSocket(accepted, connection, _IN, self._replica.now_ms)
         if encryption is not Encryption.NONE:
             assert self._certificates is not None, "TLS without certificates"
-            connection.channel = ClientTls(
-                self._certificates.context, partial(authenticate_certificate, self._replica, conversation)
+            client.channel = ClientTls(
+                self._certificates.context, partial(authenticate_certificate, self._replica, connection)
             )
-            connection.may_be_plain = encryption is Encryption.EITHER
-        self.connections[accepted.fileno()] = connection
-        self._by_conversation[conversation] = connection
-        self._admission.add(connection)
+            client.may_be_plain = encryption is Encryption.EITHER
+        self.clients[accepted.fileno()] = client
+        self._by_connection[connection] = client
+        self._admission.add(client)
         self._epoll.register(accepted.fileno(), _IN)
 
     # --- closing --------------------------------------------------------------------------------
 
-    def _finish(self, connection: ClientSocket) -> None:
+    def _finish(self, client: ClientSocket) -> None:
         """Shut down our side of an ended, fully flushed connection. It closes after the client has had time to read."""
-        reason = connection.conversation.end_reason
-        if connection.draining_until_ms is not None:
+        reason = client.connection.end_reason
+        if client.draining_until_ms is not None:
             return
         if reason is not None:
-            self._log_end(connection.conversation, reason)
+            self._log_end(client.connection, reason)
         try:
-            if connection.channel is not None:
-                connection.socket.send(connection.channel.close_notify())
-            connection.socket.shutdown(socket.SHUT_WR)
+            if client.channel is not None:
+                client.socket.send(client.channel.close_notify())
+            client.socket.shutdown(socket.SHUT_WR)
         except OSError:
-            self._drop(connection, None)
+            self._drop(client, None)
             return
-        if connection.is_half_closed:
-            self._drop(connection, None)
+        if client.is_half_closed:
+            self._drop(client, None)
             return
-        connection.draining_until_ms = self._replica.now_ms + _DRAIN_MS
-        self._set_interest(connection, _IN)
+        client.draining_until_ms = self._replica.now_ms + _DRAIN_MS
+        self._set_interest(client, _IN)
 
-    def _handle_error(self, connection: ClientSocket, error: OSError) -> None:
-        self._lose(connection, f"connection lost: {error.strerror or error}")
+    def _handle_error(self, client: ClientSocket, error: OSError) -> None:
+        self._lose(client, f"connection lost: {error.strerror or error}")
 
-    def _lose(self, connection: ClientSocket, reason: str | None) -> None:
+    def _lose(self, client: ClientSocket, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
-        if connection.conversation.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
+        if client.connection.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
             self._replica.figures.connections_lost += 1
-        self._drop(connection, reason)
+        self._drop(client, reason)
 
-    def _drop(self, connection: ClientSocket, reason: str | None) -> None:
+    def _drop(self, client: ClientSocket, reason: str | None) -> None:
         """Close the socket immediately, discarding unsent output."""
-        descriptor = connection.socket.fileno()
+        descriptor = client.socket.fileno()
         if descriptor < 0:
             return
-        conversation = connection.conversation
-        if conversation.state != ConnectionState.ENDED and reason is not None:
-            self._log_end(conversation, reason)
+        connection = client.connection
+        if connection.state != ConnectionState.ENDED and reason is not None:
+            self._log_end(connection, reason)
         self._epoll.unregister(descriptor)
-        connection.socket.close()
-        del self.connections[descriptor]
-        del self._by_conversation[conversation]
-        self._admission.remove(connection)
-        conversation.on_socket_closed()
+        client.socket.close()
+        del self.clients[descriptor]
+        del self._by_connection[connection]
+        self._admission.remove(client)
+        connection.on_socket_closed()
 
-    def _log_end(self, conversation: ClientConnection, reason: str) -> None:
-        if not conversation.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
+    def _log_end(self, connection: ClientConnection, reason: str) -> None:
+        if not connection.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
             return  # Connections without a session that close for the same reason are logged in summary.
-        host, port = conversation.peer
-        session = f" (session {hex_text(conversation.session_id)})" if conversation.session_id else ""
+        host, port = connection.peer
+        session = f" (session {hex_text(connection.session_id)})" if connection.session_id else ""
         logger.info("connection from %s:%d%s closed: %s", host, port, session, reason)
 
     # --- time -----------------------------------------------------------------------------------
@@ -550,32 +541,30 @@ class ClientPort:
             logger.info("%d more connections without a session closed: %s", count, reason)
         self._acceptor.tick(now_ms)
         deadline_ms = now_ms - self._settings.handshake_timeout_ms
-        for connection in list(self.connections.values()):
-            until_ms = connection.draining_until_ms
+        for client in list(self.clients.values()):
+            until_ms = client.draining_until_ms
             if until_ms is not None:
                 if now_ms >= until_ms:
-                    self._drop(connection, None)
-            elif connection.conversation.state == ConnectionState.ENDED:
-                self._drop_if_stalled(connection)
-            elif connection.conversation.state == ConnectionState.HANDSHAKE and connection.accepted_ms <= deadline_ms:
+                    self._drop(client, None)
+            elif client.connection.state == ConnectionState.ENDED:
+                self._drop_if_stalled(client)
+            elif client.connection.state == ConnectionState.HANDSHAKE and client.accepted_ms <= deadline_ms:
                 self.traffic.silent += 1
-                self._drop(
-                    connection, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting"
-                )
+                self._drop(client, f"no ConnectRequest within {self._settings.handshake_timeout_ms} ms of connecting")
 
-    def _drop_if_stalled(self, connection: ClientSocket) -> None:
+    def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""
         now_ms = self._replica.now_ms
-        unread_bytes = tcp_state.unacknowledged_bytes(connection.socket)
-        if connection.give_up_ms is None or unread_bytes != connection.unread_bytes:
-            connection.give_up_ms, connection.unread_bytes = now_ms + _DRAIN_MS, unread_bytes
-        elif now_ms >= connection.give_up_ms:
-            conversation = connection.conversation
+        unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
+        if client.give_up_ms is None or unread_bytes != client.unread_bytes:
+            client.give_up_ms, client.unread_bytes = now_ms + _DRAIN_MS, unread_bytes
+        elif now_ms >= client.give_up_ms:
+            connection = client.connection
             self._log_end(
-                conversation,
-                conversation.end_reason or f"the client has not read {conversation.out_bytes} bytes of replies",
+                connection,
+                connection.end_reason or f"the client has not read {connection.out_bytes} bytes of replies",
             )
-            self._drop(connection, None)
+            self._drop(client, None)
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:
         """Replace the set of listeners. Open connections are not affected."""
@@ -588,38 +577,38 @@ class ClientPort:
     def close(self) -> None:
         """Close all sockets without notice. Clients fail over to another server, or wait for this one."""
         self.stop_accepting()
-        for connection in list(self.connections.values()):
-            _discard_input(connection.socket)
-            self._drop(connection, None)
+        for client in list(self.clients.values()):
+            _discard_input(client.socket)
+            self._drop(client, None)
         self._epoll.close()
 
 
-def _send_some(connection: ClientSocket) -> tuple[int, bool]:
+def _send_some(client: ClientSocket) -> tuple[int, bool]:
     """Send the first queued frames. Return the bytes sent, and whether the socket is full. Raises OSError.
 
     Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
     copies.
     """
-    conversation, channel, before = connection.conversation, connection.channel, connection.sent_bytes
-    out = conversation.out
+    connection, channel, before = client.connection, client.channel, client.sent_bytes
+    out = connection.out
     if channel is not None:
-        conversation.out_bytes += channel.encrypt_next(out)
-    elif not before and len(out) > 1 and conversation.out_bytes <= _JOINED_BYTES_MAX:
+        connection.out_bytes += channel.encrypt_next(out)
+    elif not before and len(out) > 1 and connection.out_bytes <= _JOINED_BYTES_MAX:
         out[:] = [b"".join(out)]
     frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
     first = memoryview(frames[0])[before:]
-    sent = connection.socket.send(first) if len(frames) == 1 else connection.socket.sendmsg([first, *frames[1:]])
-    conversation.out_bytes -= sent
+    sent = client.socket.send(first) if len(frames) == 1 else client.socket.sendmsg([first, *frames[1:]])
+    connection.out_bytes -= sent
     if before + sent >= sum(map(len, frames)):
         del out[: len(frames)]
-        connection.sent_bytes = 0
+        client.sent_bytes = 0
         if channel is not None:
             channel.sent()
         return sent, False
     ends = [0, *accumulate(map(len, frames))]
     count = bisect_right(ends, before + sent) - 1
     del out[:count]
-    connection.sent_bytes = before + sent - ends[count]
+    client.sent_bytes = before + sent - ends[count]
     return sent, True
 
 
@@ -627,10 +616,10 @@ def _fixed_bytes(encryption: Encryption) -> int:
     return limits.CONNECTION_BYTES if encryption is Encryption.NONE else limits.TLS_CONNECTION_BYTES
 
 
-def _has_pending_replies(conversation: ClientConnection) -> bool:
+def _has_pending_replies(connection: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
-    has_requests = conversation.waiting or conversation.state is ConnectionState.CONNECTING
-    return bool(conversation.out or (has_requests and conversation.state is not _ENDED))
+    has_requests = connection.waiting or connection.state is ConnectionState.CONNECTING
+    return bool(connection.out or (has_requests and connection.state is not _ENDED))
 
 
 def _discard_input(client: socket.socket) -> None:

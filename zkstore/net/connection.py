@@ -41,7 +41,7 @@ class ClientSocket:
     """
 
     socket: socket.socket
-    conversation: ClientConnection
+    connection: ClientConnection
     interest: int
     accepted_ms: int
     channel: ClientTls | None = None

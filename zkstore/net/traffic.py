@@ -78,16 +78,16 @@ class Traffic:
         Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be
         larger than all others.
         """
-        arrived = [each for each in arrived if each[0].conversation.session_id]
-        for connection, data in arrived:
+        arrived = [each for each in arrived if each[0].connection.session_id]
+        for client, data in arrived:
             self._in_bytes += len(data)
-            self._out_bytes += connection.conversation.out_bytes
+            self._out_bytes += client.connection.out_bytes
         if arrived:
-            connection, data = arrived[-1]
-            if connection.channel is None:
+            client, data = arrived[-1]
+            if client.channel is None:
                 self.request = data
-            if connection.conversation.out_bytes:
-                self.last_answer_bytes = connection.conversation.out_bytes
+            if client.connection.out_bytes:
+                self.last_answer_bytes = client.connection.out_bytes
                 self.answer_bytes.add(self.last_answer_bytes)
 
     def end_turn(self, now_s: float) -> bool:

@@ -104,20 +104,20 @@ def sessions(view: ServerView, replica: Replica, sees: PathFilter) -> dict[str, 
     here = {each.session.session_id: each for each in view.connections() if each.session is not None}
     owned = view.ephemerals()
     timeouts = dict(view.session_timeouts())
-    talks = {each.session_id: each for each in replica.conversations}
+    talks = {each.session_id: each for each in replica.connections}
     numbers = sorted({*timeouts, *here}, key=lambda number: (number not in here, -len(owned.get(number, ()))))
     found = []
     for number in numbers[:_SESSIONS_MAX]:
-        connection, conversation = here.get(number), talks.get(number)
-        talk = None if connection is None else connection.session
+        details, connection = here.get(number), talks.get(number)
+        talk = None if details is None else details.session
         paths = sees(owned.get(number, ()))
-        watched = [] if conversation is None else sees(replica.watches.held(conversation))
-        proved = () if conversation is None else conversation.identities[1:]
+        watched = [] if connection is None else sees(replica.watches.held(connection))
+        proved = () if connection is None else connection.identities[1:]
         found.append(
             {
                 "session": hex_text(number),
                 "timeout_ms": timeouts.get(number),
-                "address": None if connection is None else f"{connection.host}:{connection.port}",
+                "address": None if details is None else f"{details.host}:{details.port}",
                 "names": [values.identity_text(each) for each in proved],
                 "since_ms": None if talk is None else talk.established_ms,
                 "latency_ms": None if talk is None else talk.latency_avg_ms,

@@ -41,5 +41,5 @@ class Passes(Protocol):
         self, touched: Mapping[bytes, bytes | None], records: Mapping[bytes, bytes], dirty: dict[bytes, bytes | None], /
     ) -> int: ...
     def send_all(
-        self, conversations: Iterable[_Conversation], connections: dict[_Conversation, _Connection], /
+        self, connections: Iterable[_Conversation], connections: dict[_Conversation, _Connection], /
     ) -> list[_Connection]: ...

@@ -117,7 +117,7 @@ static void count_run(PyObject *replica, Run *run) {
 }
 
 /* Serve the getData requests queued behind a write. Python takes over at the first one that is not plain. */
-static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *waiting, int64_t zxid) {
+static void answer_reads(PyObject *replica, PyObject *connection, PyObject *waiting, int64_t zxid) {
     enum { XID, OPCODE, BODY, ANSWER_BYTES = 4 }; /* fields of a Deferred */
     for (PyObject *next; !PyErr_Occurred() && (next = end_of(waiting, 0)) && !IS(next, Proposal);) {
         PyObject *tree = GET(replica, Replica, tree), *record = NULL;
@@ -127,42 +127,42 @@ static void answer_reads(PyObject *replica, PyObject *conversation, PyObject *wa
             if (body.size > 5 && read32(body.at) == body.size - 5 && !body.at[body.size - 1])
                 record = plain_record(tree, (Span){body.at + 4, body.size - 5});
         }
-        int64_t unsent = record ? NUMBER(conversation, ClientConnection, out_bytes) + REPLY_BYTES + span(record).size : 0;
-        if (!record || unsent > NUMBER(conversation, ClientConnection, unsent_bytes_max)) {
-            CALL(py.serve_deferred, replica, conversation);
+        int64_t unsent = record ? NUMBER(connection, ClientConnection, out_bytes) + REPLY_BYTES + span(record).size : 0;
+        if (!record || unsent > NUMBER(connection, ClientConnection, unsent_bytes_max)) {
+            CALL(py.serve_deferred, replica, connection);
             return;
         }
-        ADD(conversation, ClientConnection, deferred_bytes, -number(field(next, ANSWER_BYTES)));
-        answer(conversation, number(field(next, XID)), zxid, span(record), NOTHING);
+        ADD(connection, ClientConnection, deferred_bytes, -number(field(next, ANSWER_BYTES)));
+        answer(connection, number(field(next, XID)), zxid, span(record), NOTHING);
         CALL_METHOD(popleft, waiting);
     }
 }
 
 /* Reply to an applied write, as `replies.reply_to_write` does. */
 static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record, PyObject *zxid, Run *run) {
-    OWNED PyObject *conversation = ref(GET(proposal, Proposal, conversation));
-    if (!IS(conversation, ClientConnection) || GET(conversation, ClientConnection, state) == py.ENDED) return;
-    OWNED PyObject *waiting = ref(GET(conversation, ClientConnection, waiting)), *first = ASK_METHOD(popleft, waiting);
+    OWNED PyObject *connection = ref(GET(proposal, Proposal, connection));
+    if (!IS(connection, ClientConnection) || GET(connection, ClientConnection, state) == py.ENDED) return;
+    OWNED PyObject *waiting = ref(GET(connection, ClientConnection, waiting)), *first = ASK_METHOD(popleft, waiting);
     if (first != proposal) {
-        if (first) PyErr_Format(PyExc_AssertionError, "%R waits for %R, not for %R", conversation, first, proposal);
+        if (first) PyErr_Format(PyExc_AssertionError, "%R waits for %R, not for %R", connection, first, proposal);
         return;
     }
     int64_t latency_ms = NUMBER(replica, Replica, now_ms) - NUMBER(proposal, Proposal, started_ms);
     if (latency_ms != run->latency_ms) count_run(replica, run);
     *run = (Run){run->count + 1, latency_ms};
-    SET(conversation, ClientConnection, last_zxid, ref(zxid));
-    SET(conversation, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
-    SET(conversation, ClientConnection, last_latency_ms, integer(latency_ms));
-    if (latency_ms) ADD(conversation, ClientConnection, latency_total_ms, latency_ms);
-    if (latency_ms > NUMBER(conversation, ClientConnection, latency_max_ms))
-        SET(conversation, ClientConnection, latency_max_ms, integer(latency_ms));
-    if (!size_of(GET(conversation, ClientConnection, out))) store(GET(replica, Replica, ready), conversation, Py_None);
+    SET(connection, ClientConnection, last_zxid, ref(zxid));
+    SET(connection, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
+    SET(connection, ClientConnection, last_latency_ms, integer(latency_ms));
+    if (latency_ms) ADD(connection, ClientConnection, latency_total_ms, latency_ms);
+    if (latency_ms > NUMBER(connection, ClientConnection, latency_max_ms))
+        SET(connection, ClientConnection, latency_max_ms, integer(latency_ms));
+    if (!size_of(GET(connection, ClientConnection, out))) store(GET(replica, Replica, ready), connection, Py_None);
 
     PyObject *txn = GET(proposal, Proposal, txn);
     int64_t xid = NUMBER(proposal, Proposal, xid);
     Span stat = {span(record).at + stat_at(span(record)), STAT_BYTES};
     if (number(field(txn, KIND)) == TXN_SET_DATA) {
-        answer(conversation, xid, number(zxid), stat, NOTHING);
+        answer(connection, xid, number(zxid), stat, NOTHING);
     } else {
         Span path = span(field(txn, PATH));
         OWNED PyObject *buffer = bytes_of(NULL, 4 + path.size);
@@ -170,9 +170,9 @@ static void answer_write(PyObject *replica, PyObject *proposal, PyObject *record
         write32(PyBytes_AS_STRING(buffer), path.size);
         memcpy(PyBytes_AS_STRING(buffer) + 4, path.at, path.size);
         if (NUMBER(proposal, Proposal, opcode) == OP_CREATE) stat = NOTHING;
-        answer(conversation, xid, number(zxid), span(buffer), stat);
+        answer(connection, xid, number(zxid), span(buffer), stat);
     }
-    answer_reads(replica, conversation, waiting, number(zxid));
+    answer_reads(replica, connection, waiting, number(zxid));
 }
 
 /* commit_all(replica, commits, proposals, first_zxid): txns without a fast path go to `commits.commit`. */

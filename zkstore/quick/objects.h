@@ -25,7 +25,7 @@
     X(serve_deferred) X(is_blocked) X(crc32)
 
 #define SLOTS(X) \
-    X(ClientSocket, channel) X(ClientSocket, conversation) X(ClientSocket, draining_until_ms) X(ClientSocket, interest) \
+    X(ClientSocket, channel) X(ClientSocket, connection) X(ClientSocket, draining_until_ms) X(ClientSocket, interest) \
     X(ClientSocket, sent_bytes) X(ClientSocket, socket) \
     X(ClientConnection, deferred_bytes) X(ClientConnection, identities) X(ClientConnection, inbox) X(ClientConnection, is_local) \
     X(ClientConnection, last_latency_ms) X(ClientConnection, last_opcode) X(ClientConnection, last_response_ms) \
@@ -37,7 +37,7 @@
     X(LeaderRole, _has_remote) X(LeaderRole, _open) X(LeaderRole, origins) X(LeaderRole, owners) X(LeaderRole, proposed_zxid) \
     X(LearnerRole, _forwarded) X(LearnerRole, _ticket) X(LearnerRole, _touched) X(LearnerRole, _unsent) \
     X(LearnerRole, _unsent_bytes) X(Origins, noted) X(Outstanding, changes) X(Outstanding, sets) \
-    X(Proposal, conversation) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
+    X(Proposal, connection) X(Proposal, failure) X(Proposal, opcode) X(Proposal, operations) X(Proposal, request) \
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
     X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) X(RemoteRequester, server_id) X(RemoteRequester, session_id) \
     X(RemoteRequester, ticket) \
@@ -218,7 +218,7 @@ PASS(commit_all); PASS(sum_up);                             /* commit.c */
 PASS(pack_txns);                                            /* segment.c */
 
 /* Queue a successful reply whose body consists of two parts. */
-static inline void answer(PyObject *conversation, int64_t xid, int64_t zxid, Span first, Span second) {
+static inline void answer(PyObject *connection, int64_t xid, int64_t zxid, Span first, Span second) {
     Py_ssize_t size = REPLY_BYTES + first.size + second.size;
     OWNED PyObject *frame = bytes_of(NULL, size);
     if (!frame) return;
@@ -226,9 +226,9 @@ static inline void answer(PyObject *conversation, int64_t xid, int64_t zxid, Spa
     write32(at, size - 4), write32(at + 4, xid), write64(at + 8, zxid), write32(at + 16, 0);
     memcpy(at + REPLY_BYTES, first.at, first.size);
     memcpy(at + REPLY_BYTES + first.size, second.at, second.size);
-    append(GET(conversation, ClientConnection, out), frame);
-    ADD(conversation, ClientConnection, out_bytes, size);
-    ADD(conversation, ClientConnection, sent, 1);
+    append(GET(connection, ClientConnection, out), frame);
+    ADD(connection, ClientConnection, out_bytes, size);
+    ADD(connection, ClientConnection, sent, 1);
 }
 
 static const Span NOTHING = {"", 0};

@@ -21,7 +21,7 @@ static Span take_buffer(Span *rest) {
 static PyObject *new_proposal(PyObject *replica, const Request *request, PyObject *made) {
     PyObject *proposal = instance(py.Proposal);
     SET(proposal, Proposal, txn, made);
-    SET(proposal, Proposal, conversation, ref(request->asker));
+    SET(proposal, Proposal, connection, ref(request->asker));
     SET(proposal, Proposal, xid, integer(request->xid));
     SET(proposal, Proposal, opcode, integer(request->opcode));
     SET(proposal, Proposal, started_ms, ref(GET(replica, Replica, now_ms)));
@@ -200,20 +200,20 @@ static PyObject *forward(PyObject *replica, PyObject *learning, const Request *r
 
 /* Serve a getData without a watch, or queue it behind the client's writes. */
 static bool serve_get(PyObject *replica, const Request *request, PyObject *waiting) {
-    PyObject *tree = GET(replica, Replica, tree), *conversation = request->asker;
+    PyObject *tree = GET(replica, Replica, tree), *connection = request->asker;
     Span rest = request->body, path = take_buffer(&rest);
     PyObject *record = path.at && rest.size == 1 && !rest.at[0] ? plain_record(tree, path) : NULL;
     if (!record) return false;
     if (!size_of(waiting)) {
-        answer(conversation, request->xid, NUMBER(tree, Tree, zxid), span(record), NOTHING);
+        answer(connection, request->xid, NUMBER(tree, Tree, zxid), span(record), NOTHING);
         return true;
     }
     if (NUMBER(replica, Replica, outstanding_bytes) > number(py.HEAVY_WRITES_BYTES)) return false;
     Py_ssize_t size = span(record).size;
     OWNED PyObject *deferred = named(py.Deferred, TUPLE(
         integer(request->xid), integer(OP_GET_DATA), bytes_of(request->body.at, request->body.size),
-        ref(GET(conversation, ClientConnection, identities)), integer(size)));
-    ADD(conversation, ClientConnection, deferred_bytes, size);
+        ref(GET(connection, ClientConnection, identities)), integer(size)));
+    ADD(connection, ClientConnection, deferred_bytes, size);
     CALL_METHOD(append, waiting, deferred);
     return true;
 }
@@ -229,14 +229,14 @@ static bool serve_write(PyObject *replica, PyObject *role, const Request *reques
 }
 
 /* Return whether to apply backpressure before the client's next request. */
-static bool has_to_pause(PyObject *replica, PyObject *conversation, PyObject *waiting) {
-    if (NUMBER(conversation, ClientConnection, out_bytes) > number(py.SOFT_UNSENT_BYTES)) return true;
+static bool has_to_pause(PyObject *replica, PyObject *connection, PyObject *waiting) {
+    if (NUMBER(connection, ClientConnection, out_bytes) > number(py.SOFT_UNSENT_BYTES)) return true;
     Py_ssize_t count = size_of(waiting);
     if (count <= 1) return false;
     if (count % number(py.BACKPRESSURE_INTERVAL)
-        && NUMBER(conversation, ClientConnection, deferred_bytes) <= number(py.DEFERRED_BYTES_MAX))
+        && NUMBER(connection, ClientConnection, deferred_bytes) <= number(py.DEFERRED_BYTES_MAX))
         return false;
-    OWNED PyObject *is_blocked = ASK(py.is_blocked, replica, conversation);
+    OWNED PyObject *is_blocked = ASK(py.is_blocked, replica, connection);
     return is_blocked != Py_False;
 }
 
@@ -253,9 +253,9 @@ static bool is_candidate(PyObject *replica, Span rest) {
 }
 
 /* Serve the plain requests at the start of `rest`, and consume them. Return false if nothing is left for Python. */
-static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
-    OWNED PyObject *role = ref(GET(replica, Replica, role)), *waiting = ref(GET(conversation, ClientConnection, waiting));
-    OWNED PyObject *session_id = ref(GET(conversation, ClientConnection, session_id));
+static bool serve(PyObject *replica, PyObject *connection, Span *rest) {
+    OWNED PyObject *role = ref(GET(replica, Replica, role)), *waiting = ref(GET(connection, ClientConnection, waiting));
+    OWNED PyObject *session_id = ref(GET(connection, ClientConnection, session_id));
     PyObject *last = end_of(waiting, -1);
     if (!is_candidate(replica, *rest) || (last && !IS(last, Proposal) && !IS(last, Deferred))) return true;
     if (IS(role, LearnerRole)) store(GET(role, LearnerRole, _touched), session_id, Py_None);
@@ -267,27 +267,27 @@ static bool serve(PyObject *replica, PyObject *conversation, Span *rest) {
     while (!is_paused && !PyErr_Occurred() && is_candidate(replica, *rest)) {
         Py_ssize_t size = 4 + read32(rest->at);
         const char *at = rest->at;
-        Request request = {conversation, session_id, read32(at + 4), read32(at + 8), {at + 12, size - 12}};
+        Request request = {connection, session_id, read32(at + 4), read32(at + 8), {at + 12, size - 12}};
         bool is_get = request.opcode == OP_GET_DATA;
         if (!(is_get ? serve_get(replica, &request, waiting) : serve_write(replica, role, &request, waiting))) break;
         *rest = (Span){rest->at + size, rest->size - size};
         latest = request, served++;
-        is_paused = has_to_pause(replica, conversation, waiting);
+        is_paused = has_to_pause(replica, connection, waiting);
     }
     if (!served) return true;
-    SET(conversation, ClientConnection, paused, PyBool_FromLong(is_paused));
-    ADD(conversation, ClientConnection, received, served);
+    SET(connection, ClientConnection, paused, PyBool_FromLong(is_paused));
+    ADD(connection, ClientConnection, received, served);
     ADD(GET(replica, Replica, figures), Stats, received, served);
     if (!is_paused && has_frame(replica, *rest)) return true; /* Python records the last request. */
 
-    SET(conversation, ClientConnection, last_opcode, integer(latest.opcode));
-    if (latest.xid >= 0) SET(conversation, ClientConnection, last_xid, integer(latest.xid));
+    SET(connection, ClientConnection, last_opcode, integer(latest.opcode));
+    if (latest.xid >= 0) SET(connection, ClientConnection, last_xid, integer(latest.xid));
     if (!size_of(waiting)) {
-        SET(conversation, ClientConnection, last_zxid, ref(GET(GET(replica, Replica, tree), Tree, zxid)));
-        SET(conversation, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
-        SET(conversation, ClientConnection, last_latency_ms, integer(0));
+        SET(connection, ClientConnection, last_zxid, ref(GET(GET(replica, Replica, tree), Tree, zxid)));
+        SET(connection, ClientConnection, last_response_ms, ref(GET(replica, Replica, now_ms)));
+        SET(connection, ClientConnection, last_latency_ms, integer(0));
     }
-    if (is_paused) SET(conversation, ClientConnection, inbox, bytes_of(rest->at, rest->size));
+    if (is_paused) SET(connection, ClientConnection, inbox, bytes_of(rest->at, rest->size));
     return !is_paused && rest->size;
 }
 
@@ -296,21 +296,21 @@ PASS(serve_all) {
     TAKES(3);
     OWNED PyObject *arrivals = PySequence_Tuple(arguments[1]);
     for (Py_ssize_t index = 0, total = size_of(arrivals); index < total && !PyErr_Occurred(); index++) {
-        PyObject *conversation = field(field(arrivals, index), 0);
+        PyObject *connection = field(field(arrivals, index), 0);
         OWNED PyObject *data = ref(field(field(arrivals, index), 1));
-        if (GET(conversation, ClientConnection, state) == py.SERVING
-            && GET(conversation, ClientConnection, long_request) == Py_None
-            && GET(conversation, ClientConnection, is_local) == Py_False && data && PyBytes_CheckExact(data)) {
-            PyObject *inbox = GET(conversation, ClientConnection, inbox);
+        if (GET(connection, ClientConnection, state) == py.SERVING
+            && GET(connection, ClientConnection, long_request) == Py_None
+            && GET(connection, ClientConnection, is_local) == Py_False && data && PyBytes_CheckExact(data)) {
+            PyObject *inbox = GET(connection, ClientConnection, inbox);
             if (span(inbox).size) {
                 Py_SETREF(data, PySequence_Concat(inbox, data));
-                SET(conversation, ClientConnection, inbox, bytes_of("", 0));
+                SET(connection, ClientConnection, inbox, bytes_of("", 0));
             }
             Span whole = span(data), rest = whole;
-            if (!serve(arguments[0], conversation, &rest)) continue;
+            if (!serve(arguments[0], connection, &rest)) continue;
             if (rest.size < whole.size) Py_SETREF(data, bytes_of(rest.at, rest.size));
         }
-        CALL(arguments[2], conversation, data);
+        CALL(arguments[2], connection, data);
     }
     return RESULT(ref(Py_None));
 }

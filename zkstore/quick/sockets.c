@@ -8,19 +8,19 @@
 enum { BATCH = 32 };
 
 typedef struct {
-    PyObject *connection, *subject; /* both owned; `subject` is the epoll event, or the bytes to send */
+    PyObject *client, *subject; /* both owned; `subject` is the epoll event, or the bytes to send */
     int descriptor;
     ssize_t moved_bytes;
     int error; /* errno of a recv that failed, else 0 */
 } Job;
 
-static bool is_plain(PyObject *connection) {
-    return GET(connection, ClientSocket, channel) == Py_None && GET(connection, ClientSocket, draining_until_ms) == Py_None;
+static bool is_plain(PyObject *client) {
+    return GET(client, ClientSocket, channel) == Py_None && GET(client, ClientSocket, draining_until_ms) == Py_None;
 }
 
-static void report(PyObject *break_off, PyObject *connection, int code) {
+static void report(PyObject *break_off, PyObject *client, int code) {
     OWNED PyObject *error = PyErr_Occurred() ? NULL : PyObject_CallFunction(PyExc_OSError, "is", code, strerror(code));
-    CALL(break_off, connection, error);
+    CALL(break_off, client, error);
 }
 
 /* receive_all(events, connections, break_off) -> ({connection: bytes}, the events that are left to Python)
@@ -37,9 +37,9 @@ PASS(receive_all) {
         Job jobs[BATCH];
         int job_count = 0;
         for (; next < total && job_count < BATCH; next++) {
-            PyObject *event = field(events, next), *connection = find(arguments[1], field(event, 0));
-            if (connection && number(field(event, 1)) == EPOLLIN && is_plain(connection))
-                jobs[job_count++] = (Job){ref(connection), ref(event), (int)number(field(event, 0)), 0, 0};
+            PyObject *event = field(events, next), *client = find(arguments[1], field(event, 0));
+            if (client && number(field(event, 1)) == EPOLLIN && is_plain(client))
+                jobs[job_count++] = (Job){ref(client), ref(event), (int)number(field(event, 0)), 0, 0};
             else
                 append(left, event);
         }
@@ -53,11 +53,11 @@ PASS(receive_all) {
             Py_END_ALLOW_THREADS
             const char *at = buffer;
             for (Job *job = jobs + first; job < jobs + last; job++) {
-                OWNED PyObject *connection = job->connection, *event = job->subject;
+                OWNED PyObject *client = job->client, *event = job->subject;
                 Py_ssize_t size = Py_MAX(job->moved_bytes, 0);
                 OWNED PyObject *data = size ? bytes_of(at, size) : NULL;
-                if (data) store(arrived, GET(connection, ClientSocket, conversation), data);
-                else if (job->error) report(arguments[2], connection, job->error);
+                if (data) store(arrived, GET(client, ClientSocket, connection), data);
+                else if (job->error) report(arguments[2], client, job->error);
                 else append(left, event);
                 at += size;
             }
@@ -82,15 +82,15 @@ static PyObject *joined(PyObject *frames) {
 
 /* Update the connection after a send. Return false if some output remains. */
 static bool note_sent(const Job *job) {
-    PyObject *conversation = GET(job->connection, ClientSocket, conversation);
-    PyObject *out = GET(conversation, ClientConnection, out);
+    PyObject *connection = GET(job->client, ClientSocket, connection);
+    PyObject *out = GET(connection, ClientConnection, out);
     Py_ssize_t left_bytes = PyBytes_GET_SIZE(job->subject) - job->moved_bytes;
     if (job->moved_bytes <= 0 || !out) return false;
     PyList_SetSlice(out, 0, PY_SSIZE_T_MAX, NULL);
-    SET(conversation, ClientConnection, out_bytes, integer(left_bytes));
+    SET(connection, ClientConnection, out_bytes, integer(left_bytes));
     if (left_bytes) {
         append(out, job->subject);
-        SET(job->connection, ClientSocket, sent_bytes, integer(job->moved_bytes));
+        SET(job->client, ClientSocket, sent_bytes, integer(job->moved_bytes));
     }
     return !left_bytes;
 }
@@ -99,26 +99,26 @@ static bool note_sent(const Job *job) {
  * No connection may be listed twice, because the output queues are updated only after a whole batch is sent. */
 PASS(send_all) {
     TAKES(2);
-    OWNED PyObject *conversations = PySequence_Tuple(arguments[0]), *left = PyList_New(0);
-    for (Py_ssize_t next = 0, total = size_of(conversations); next < total && !PyErr_Occurred();) {
+    OWNED PyObject *connections = PySequence_Tuple(arguments[0]), *left = PyList_New(0);
+    for (Py_ssize_t next = 0, total = size_of(connections); next < total && !PyErr_Occurred();) {
         Job jobs[BATCH];
         int job_count = 0;
         for (; next < total && job_count < BATCH && !PyErr_Occurred(); next++) {
-            PyObject *conversation = field(conversations, next), *connection = find(arguments[1], conversation);
-            if (!connection) continue;
-            PyObject *out = GET(conversation, ClientConnection, out), *data = NULL;
-            bool is_usual = out && PyList_CheckExact(out) && is_plain(connection)
-                && GET(conversation, ClientConnection, state) == py.SERVING
-                && GET(conversation, ClientConnection, paused) == Py_False
-                && NUMBER(connection, ClientSocket, interest) == EPOLLIN && !NUMBER(connection, ClientSocket, sent_bytes)
+            PyObject *connection = field(connections, next), *client = find(arguments[1], connection);
+            if (!client) continue;
+            PyObject *out = GET(connection, ClientConnection, out), *data = NULL;
+            bool is_usual = out && PyList_CheckExact(out) && is_plain(client)
+                && GET(connection, ClientConnection, state) == py.SERVING
+                && GET(connection, ClientConnection, paused) == Py_False
+                && NUMBER(client, ClientSocket, interest) == EPOLLIN && !NUMBER(client, ClientSocket, sent_bytes)
                 /* Bound the copying: a whole batch is joined at once, and many clients may share a long record. */
-                && NUMBER(conversation, ClientConnection, out_bytes) <= number(py.RECEIVE_BYTES);
+                && NUMBER(connection, ClientConnection, out_bytes) <= number(py.RECEIVE_BYTES);
             if (is_usual && !PyList_GET_SIZE(out)) continue;
             if (is_usual && (data = joined(out))) {
-                OWNED PyObject *descriptor = ASK_METHOD(fileno, GET(connection, ClientSocket, socket));
-                jobs[job_count++] = (Job){ref(connection), data, (int)number(descriptor), 0, 0};
+                OWNED PyObject *descriptor = ASK_METHOD(fileno, GET(client, ClientSocket, socket));
+                jobs[job_count++] = (Job){ref(client), data, (int)number(descriptor), 0, 0};
             } else {
-                append(left, connection);
+                append(left, client);
             }
         }
         if (!job_count) continue;
@@ -128,8 +128,8 @@ PASS(send_all) {
                                     MSG_DONTWAIT | MSG_NOSIGNAL);
         Py_END_ALLOW_THREADS
         for (Job *job = jobs; job < jobs + job_count; job++) {
-            OWNED PyObject *connection = job->connection, *data = job->subject;
-            if (!note_sent(job)) append(left, connection);
+            OWNED PyObject *client = job->client, *data = job->subject;
+            if (!note_sent(job)) append(left, client);
         }
     }
     return RESULT(ref(left));

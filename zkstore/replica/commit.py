@@ -118,7 +118,7 @@ class Committer:
                 siblings = self._finish_siblings(siblings)
                 self.commit(proposal, zxid)
                 continue
-            requester = proposal.conversation
+            requester = proposal.connection
             if type(requester) is not ClientConnection or requester.state is _ENDED:
                 continue  # No client of this server is waiting. A learner replies to its own clients.
             waiting = requester.waiting
@@ -173,8 +173,8 @@ class Committer:
             if proposal.opcode != _CREATE:
                 body += stat_bytes_of(record)
         elif isinstance(txn, ErrorTxn):
-            if proposal.conversation is not None:
-                self._reply_with_error(proposal, proposal.conversation, zxid)
+            if proposal.connection is not None:
+                self._reply_with_error(proposal, proposal.connection, zxid)
             return
         elif isinstance(txn, MultiTxn):
             body = self._multi(proposal.operations, txn, zxid)
@@ -192,16 +192,16 @@ class Committer:
 
     def _reply(self, proposal: Proposal, zxid: int, code: int, body: bytes) -> None:
         """Reply if the client is connected to this server. A learner replies to its own clients."""
-        if isinstance(proposal.conversation, ClientConnection):
-            reply_to_write(self._replica, proposal.conversation, proposal, zxid, code, body)
+        if isinstance(proposal.connection, ClientConnection):
+            reply_to_write(self._replica, proposal.connection, proposal, zxid, code, body)
 
-    def _reply_with_error(self, proposal: Proposal, conversation: Requester, zxid: int) -> None:
+    def _reply_with_error(self, proposal: Proposal, connection: Requester, zxid: int) -> None:
         assert proposal.failure is not None, "an error txn has no failure to reply with"
         code, body = proposal.failure
         if proposal.opcode == Opcode.CREATE_SESSION:
-            conversation.end("the leader could not open a session")
+            connection.end("the leader could not open a session")
         elif code == SessionMovedError.code:
-            conversation.end("its session has moved to another server")
+            connection.end("its session has moved to another server")
         else:
             self._reply(proposal, zxid, code, body)
 
@@ -317,18 +317,18 @@ class Committer:
     def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: int) -> None:
         apply.apply(self._tree, zxid, txn)
         self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
-        conversation = proposal.conversation
-        if isinstance(conversation, ClientConnection) and conversation.state == ConnectionState.CONNECTING:
-            admit(self._replica, conversation, txn.session_id, txn.timeout_ms, txn.password)
+        connection = proposal.connection
+        if isinstance(connection, ClientConnection) and connection.state == ConnectionState.CONNECTING:
+            admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
 
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: int) -> None:
         for path in txn.paths:
             self._delete(path, zxid)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
-        if proposal.conversation is not None:
+        if proposal.connection is not None:
             self._reply(proposal, zxid, 0, b"")
-            proposal.conversation.end(None)
+            proposal.connection.end(None)
         attached = self._replica.by_session.get(txn.session_id)
         if attached is not None:
             attached.end(None)

@@ -86,17 +86,17 @@ class ConnectionMemory:
             return None
         return "the server has no memory for more connections; raise its limit (memoryBytesMax, or the container's)"
 
-    def add(self, conversation: ClientConnection) -> None:
+    def add(self, connection: ClientConnection) -> None:
         """Start tracking a new connection."""
-        self._counted[conversation] = 0
-        self._fixed_bytes += conversation.fixed_bytes
-        self.update(conversation)
+        self._counted[connection] = 0
+        self._fixed_bytes += connection.fixed_bytes
+        self.update(connection)
 
-    def remove(self, conversation: ClientConnection) -> None:
+    def remove(self, connection: ClientConnection) -> None:
         """Stop tracking a connection whose socket is closed."""
-        if conversation in self._counted:
-            self.counted_bytes -= self._counted.pop(conversation)
-            self._fixed_bytes -= conversation.fixed_bytes
+        if connection in self._counted:
+            self.counted_bytes -= self._counted.pop(connection)
+            self._fixed_bytes -= connection.fixed_bytes
 
     def reserve_for_http(self, size: int) -> bool:
         """Reserve memory for an HTTP request until `release_for_http`. Return False if there is not enough."""
@@ -117,56 +117,56 @@ class ConnectionMemory:
         """The hard limit on a connection's unsent output. Above it, the client is assumed not to be reading."""
         return max(limits.UNSENT_BYTES_MAX, 2 * self._replica.frame_bytes_max)
 
-    def update(self, conversation: ClientConnection) -> None:
+    def update(self, connection: ClientConnection) -> None:
         """Measure a connection that has grown. This may close any connection, including this one."""
         if self.bytes_max is None:
-            conversation.unsent_bytes_max = self.unsent_bytes_max
-        elif conversation in self._counted:
-            held = self._measure(conversation)
+            connection.unsent_bytes_max = self.unsent_bytes_max
+        elif connection in self._counted:
+            held = self._measure(connection)
             spare = self._lasting_bytes_max - self.counted_bytes
-            self._account(conversation, held, max(conversation.queued_bytes, min(held, spare)) // _SLACK_PARTS)
+            self._account(connection, held, max(connection.queued_bytes, min(held, spare)) // _SLACK_PARTS)
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
-    def grant(self, conversation: ClientConnection, size: int, *, is_lasting: bool) -> bool:
+    def grant(self, connection: ClientConnection, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
-        if self.bytes_max is None or conversation not in self._counted:
-            self.update(conversation)
-            return conversation in self._counted
-        held = self._measure(conversation)
-        self._account(conversation, held, 0)
+        if self.bytes_max is None or connection not in self._counted:
+            self.update(connection)
+            return connection in self._counted
+        held = self._measure(connection)
+        self._account(connection, held, 0)
         full = self.bytes_max - self._margin_bytes
         most = self._lasting_bytes_max if is_lasting else full
         if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
             self._recount()
         if self.counted_bytes + size > most and held + size > max(_SMALL_CONNECTION_BYTES, self._largest_bytes // 2):
-            self._log_refusal(conversation, held, size)
+            self._log_refusal(connection, held, size)
             return False
         if self.counted_bytes + size > self.bytes_max:
             self._make_room(full - size)
-        if conversation not in self._counted:
+        if connection not in self._counted:
             return False
-        self._account(conversation, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
+        self._account(connection, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
         return True
 
-    def _measure(self, conversation: ClientConnection) -> int:
+    def _measure(self, connection: ClientConnection) -> int:
         """Return how much more memory a connection holds than an idle one."""
-        out, replica = conversation.out, self._replica
+        out, replica = connection.out, self._replica
         return (
-            conversation.queued_bytes
-            + (len(out) * _FRAME_BYTES + _sent_bytes(conversation) if out else 0)
-            + sum([_IDENTITY_BYTES + name.__sizeof__() for _, name in conversation.identities[1:]])
-            + conversation.withheld_bytes
-            + replica.watches.weight_bytes(conversation)
-            + replica.mirrors.weight_bytes(conversation)
+            connection.queued_bytes
+            + (len(out) * _FRAME_BYTES + _sent_bytes(connection) if out else 0)
+            + sum([_IDENTITY_BYTES + name.__sizeof__() for _, name in connection.identities[1:]])
+            + connection.withheld_bytes
+            + replica.watches.weight_bytes(connection)
+            + replica.mirrors.weight_bytes(connection)
         )
 
-    def _account(self, conversation: ClientConnection, held: int, slack: int) -> None:
+    def _account(self, connection: ClientConnection, held: int, slack: int) -> None:
         """Record a connection's size, plus the `slack` by which it may grow before it is measured again."""
-        counted = conversation.fixed_bytes + held + slack
-        self.counted_bytes += counted - self._counted[conversation]
-        self._counted[conversation] = counted
-        conversation.unsent_bytes_max = min(conversation.queued_bytes + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
+        counted = connection.fixed_bytes + held + slack
+        self.counted_bytes += counted - self._counted[connection]
+        self._counted[connection] = counted
+        connection.unsent_bytes_max = min(connection.queued_bytes + slack + _UNCOUNTED_BYTES, self.unsent_bytes_max)
 
     def _is_recount_due(self) -> bool:
         return self._replica.now_ms >= self._recount_due_ms
@@ -174,15 +174,15 @@ class ConnectionMemory:
     def _recount(self) -> dict[ClientConnection, int]:
         """Measure all connections and return their sizes. A long frame shared by many counts once in the total."""
         self._recount_due_ms = self._replica.now_ms + 1 + len(self._counted) // _MEASUREMENTS_PER_MS
-        sizes = {conversation: self._measure(conversation) for conversation in self._counted}
+        sizes = {connection: self._measure(connection) for connection in self._counted}
         seen: set[int] = set()
-        for conversation, held in sizes.items():
+        for connection, held in sizes.items():
             shared = 0
-            if conversation.out_bytes and len(conversation.out) <= _FEW_FRAMES:
-                for frame in conversation.out:
+            if connection.out_bytes and len(connection.out) <= _FEW_FRAMES:
+                for frame in connection.out:
                     shared += len(frame) if len(frame) > _LONG_BYTES and id(frame) in seen else 0
                     seen.add(id(frame))
-            self._account(conversation, max(0, held - shared), 0)
+            self._account(connection, max(0, held - shared), 0)
         self._largest_bytes = max(sizes.values(), default=0)
         return sizes
 
@@ -196,9 +196,9 @@ class ConnectionMemory:
             return
         by_host: defaultdict[str, list[ClientConnection]] = defaultdict(list)
         totals: Counter[str] = Counter()
-        for conversation in sorted(sizes, key=sizes.__getitem__):
-            by_host[conversation.peer[0]].append(conversation)
-            totals[conversation.peer[0]] += sizes[conversation]
+        for connection in sorted(sizes, key=sizes.__getitem__):
+            by_host[connection.peer[0]].append(connection)
+            totals[connection.peer[0]] += sizes[connection]
         while self.counted_bytes > most and totals:
             host = max(totals, key=totals.__getitem__)
             largest = by_host[host].pop()
@@ -209,11 +209,11 @@ class ConnectionMemory:
             largest.abort(f"memory is short, and this connection holds the most: {sizes[largest]} bytes")
         self._largest_bytes = max((sizes[left[-1]] for left in by_host.values() if left), default=0)
 
-    def _log_refusal(self, conversation: ClientConnection, held: int, size: int) -> None:
+    def _log_refusal(self, connection: ClientConnection, held: int, size: int) -> None:
         replica = self._replica
         if replica.now_ms >= self._notice_due_ms:
             self._notice_due_ms = replica.now_ms + limits.MEMORY_NOTICE_EVERY_MS
-            host, port = conversation.peer
+            host, port = connection.peer
             replica.notice(
                 f"memory: a watch, mirror or long answer is refused to {host}:{port}, which holds {held} bytes and asks"
                 f" for {size} more; all connections hold {self.counted_bytes} of {self.bytes_max}"
@@ -225,7 +225,7 @@ def guaranteed_bytes(server_bytes_max: int) -> int:
     return min(server_bytes_max // limits.CONNECTIONS_PARTS_MAX, 2 * limits.UNSENT_BYTES_MAX)
 
 
-def _sent_bytes(conversation: ClientConnection) -> int:
+def _sent_bytes(connection: ClientConnection) -> int:
     """Estimate the bytes that are sent but still in memory, because a frame is freed only after its last byte."""
-    out = conversation.out
-    return max(0, sum(map(len, out)) - conversation.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])
+    out = connection.out
+    return max(0, sum(map(len, out)) - connection.out_bytes) if len(out) <= _FEW_FRAMES else len(out[0])

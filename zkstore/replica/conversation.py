@@ -47,13 +47,13 @@ class MemoryCounter(Protocol):
     def unsent_bytes_max(self) -> int:
         """The hard limit on a connection's unsent output."""
 
-    def update(self, conversation: ClientConnection) -> None:
+    def update(self, connection: ClientConnection) -> None:
         """Measure a connection that has grown."""
 
-    def grant(self, conversation: ClientConnection, size: int, *, is_lasting: bool) -> bool:
+    def grant(self, connection: ClientConnection, size: int, *, is_lasting: bool) -> bool:
         """Return whether a connection may take `size` more bytes."""
 
-    def remove(self, conversation: ClientConnection) -> None:
+    def remove(self, connection: ClientConnection) -> None:
         """Stop tracking a connection."""
 
 

@@ -126,14 +126,14 @@ class LearnerRole:
     # --- requests to the leader -------------------------------------------------------------------
 
     def propose_set(
-        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Forward a setData whose body is data[start:stop]."""
-        return self._forward(conversation, conversation.session_id, xid, _SET_DATA, data[start:stop])
+        return self._forward(connection, connection.session_id, xid, _SET_DATA, data[start:stop])
 
     def propose_create(
         self,
-        conversation: ClientConnection,
+        connection: ClientConnection,
         xid: int,
         opcode: int,
         data: bytes,
@@ -143,32 +143,32 @@ class LearnerRole:
     ) -> Proposal:
         """Forward a create or create2 whose body is data[start:stop]."""
         body = data[start:stop]
-        if conversation.is_local:
-            self._upgrade_for(conversation, opcode, body)
-        return self._forward(conversation, conversation.session_id, xid, opcode, body)
+        if connection.is_local:
+            self._upgrade_for(connection, opcode, body)
+        return self._forward(connection, connection.session_id, xid, opcode, body)
 
-    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Forward any write to the leader."""
         request = body.fixed(body.remaining)
-        if conversation.is_local:
-            self._upgrade_for(conversation, opcode, request)
-        proposal = self._forward(conversation, conversation.session_id, xid, opcode, request)
+        if connection.is_local:
+            self._upgrade_for(connection, opcode, request)
+        proposal = self._forward(connection, connection.session_id, xid, opcode, request)
         if opcode == _MULTI:
             proposal.operations = _operations(request)
             proposal.size += (size := OPERATION_BYTES * len(proposal.operations))
             self._replica.outstanding_bytes += size
         return proposal
 
-    def _forward(self, conversation: ClientConnection, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+    def _forward(self, connection: ClientConnection, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
-        proposal = Proposal(UNKNOWN_TXN, conversation, xid, opcode, replica.now_ms, (), None, len(body))
+        proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, (), None, len(body))
         if replica.audit is not None:
             proposal.request = body
         self._forwarded[ticket] = proposal
         replica.outstanding_bytes += len(body)
-        kind = FORWARD_LOCAL if conversation.is_local else FORWARD
-        identities, port = conversation.identities, conversation.peer[1]
+        kind = FORWARD_LOCAL if connection.is_local else FORWARD
+        identities, port = connection.identities, connection.peer[1]
         self._unsent.append(_make_forward((kind, ticket, session_id, xid, opcode, body, identities, port)))
         self._unsent_bytes += len(body)
         if self._unsent_bytes > FORWARD_BATCH_BYTES:
@@ -219,7 +219,7 @@ class LearnerRole:
         self._send_queue.append((message.ticket, size, message))
         self.send()
 
-    def _upgrade_for(self, conversation: ClientConnection, opcode: int, body: bytes) -> None:
+    def _upgrade_for(self, connection: ClientConnection, opcode: int, body: bytes) -> None:
         """Upgrade a local session first if this request creates an ephemeral znode.
 
         The link keeps the two requests in order. If it breaks between them, this server no longer knows the session,
@@ -227,13 +227,13 @@ class LearnerRole:
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body):
-            creation = connecting.pack_create_session(*replica.local_sessions.remove_for_upgrade(conversation))
-            self._forward(conversation, conversation.session_id, 0, Opcode.CREATE_SESSION, creation)
+            creation = connecting.pack_create_session(*replica.local_sessions.remove_for_upgrade(connection))
+            self._forward(connection, connection.session_id, 0, Opcode.CREATE_SESSION, creation)
 
-    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
         self._ticket += 1
-        sync = PendingSync(UNKNOWN_ZXID, False, partial(reply_to_sync, self._replica, conversation), xid, body)
+        sync = PendingSync(UNKNOWN_ZXID, False, partial(reply_to_sync, self._replica, connection), xid, body)
         self._syncs[self._ticket] = sync
         self._replica.syncs.waiting.append(sync)
         self._send_request(SyncRequest(SYNC_REQUEST, self._ticket))
@@ -257,24 +257,24 @@ class LearnerRole:
         self._touched.clear()
         return touched
 
-    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
+    def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
-        conversation.state = ConnectionState.CONNECTING
+        connection.state = ConnectionState.CONNECTING
         body = connecting.pack_create_session(timeout_ms, self._replica.make_password())
-        self._forward(conversation, connecting.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
+        self._forward(connection, connecting.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
 
-    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
-        conversation.state = ConnectionState.CONNECTING
+        connection.state = ConnectionState.CONNECTING
         self._ticket += 1
-        self._revalidating[self._ticket] = conversation, request
-        password, identities, port = request.password or b"", conversation.identities, conversation.peer[1]
+        self._revalidating[self._ticket] = connection, request
+        password, identities, port = request.password or b"", connection.identities, connection.peer[1]
         revalidate = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
-        self._send_request(revalidate, len(password) + conversation.identities_bytes)
+        self._send_request(revalidate, len(password) + connection.identities_bytes)
 
-    def on_identified(self, conversation: ClientConnection) -> None:
+    def on_identified(self, connection: ClientConnection) -> None:
         """Start measuring identities if this client's are long, because every forwarded request carries them."""
-        self._has_long_identities |= conversation.identities_bytes > _SHORT_IDENTITIES_BYTES
+        self._has_long_identities |= connection.identities_bytes > _SHORT_IDENTITIES_BYTES
 
     def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Do nothing: the leader tracks session timeouts."""
@@ -311,14 +311,14 @@ class LearnerRole:
             sync.zxid, sync.is_confirmed = message.zxid, True
             self._replica.syncs.complete_due(self._replica.tree.zxid)
         elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
-            conversation, request = self._revalidating.pop(message.ticket)
-            if conversation.state != ConnectionState.CONNECTING:
+            connection, request = self._revalidating.pop(message.ticket)
+            if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""
-                connecting.admit(self._replica, conversation, request.session_id, message.timeout_ms, password)
+                connecting.admit(self._replica, connection, request.session_id, message.timeout_ms, password)
             else:
-                connecting.refuse(self._replica, conversation)
+                connecting.refuse(self._replica, connection)
         else:
             raise PeerMessageError(f"{type(message).__name__} matches no pending request")
 

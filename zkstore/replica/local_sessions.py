@@ -63,12 +63,12 @@ class LocalSessions:
         self.tracker.remove(session_id)
         self._passwords.pop(session_id, None)
 
-    def remove_for_upgrade(self, conversation: ClientConnection) -> tuple[int, bytes]:
+    def remove_for_upgrade(self, connection: ClientConnection) -> tuple[int, bytes]:
         """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
-        session_id = conversation.session_id
+        session_id = connection.session_id
         timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]
         assert timeout_ms is not None, "a local session has no timeout"
-        conversation.is_local = False
+        connection.is_local = False
         self.remove(session_id)
         return timeout_ms, password
 

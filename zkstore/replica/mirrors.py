@@ -89,8 +89,8 @@ class MirrorStream:
         is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once it is sent.
     """
 
-    def __init__(self, replica: MirrorHost, conversation: ClientConnection, number: int, top: bytes) -> None:
-        self.conversation = conversation
+    def __init__(self, replica: MirrorHost, connection: ClientConnection, number: int, top: bytes) -> None:
+        self.connection = connection
         self.number = number
         self.top = top
         self.queue: deque[Piece | SubtreeSnapshot] = deque()
@@ -104,7 +104,7 @@ class MirrorStream:
 
     def update_identities(self, replica: MirrorHost) -> None:
         """Adopt the connection's current identities."""
-        self.identities = self.conversation.identities
+        self.identities = self.connection.identities
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
         self.may_read = partial(_may_read, replica, self.identities, {})
 
@@ -122,7 +122,7 @@ class MirrorStream:
             ticket = mirror_entries.signed_ticket(key, self.viewpoint, zxid, ticket)
         size = REPLY_BYTES + HEAD.size + len(body)
         self.unacked_bytes += len(body) + HEAD.size
-        self.conversation.send_event(
+        self.connection.send_event(
             REPLY.pack(size, XID_MIRROR, zxid, 0) + HEAD.pack(self.number, status, ticket) + body
         )
 
@@ -155,9 +155,9 @@ class Mirrors:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def handle_request(self, conversation: ClientConnection, request: MirrorRequest) -> bool:
+    def handle_request(self, connection: ClientConnection, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
-        stream = self._by_connection.get(conversation, {}).get(request.number)
+        stream = self._by_connection.get(connection, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
         if stream is not None:
@@ -171,24 +171,24 @@ class Mirrors:
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
             children = self._replica.tree.children.get(top, ())
-            if not conversation.try_reserve(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
+            if not connection.try_reserve(_STREAM_BYTES + len(top) + POINTER_BYTES * len(children)):
                 return False
-            self._open(conversation, request)
+            self._open(connection, request)
         return True
 
-    def _open(self, conversation: ClientConnection, request: MirrorRequest) -> None:
+    def _open(self, connection: ClientConnection, request: MirrorRequest) -> None:
         replica, tree = self._replica, self._replica.tree
-        stream = MirrorStream(replica, conversation, request.number, request.path or ROOT)
+        stream = MirrorStream(replica, connection, request.number, request.path or ROOT)
         is_new, ticket = request.zxid < 0, request.ticket or b""
         half = ticket[:HALF_BYTES]
-        if len(self._by_connection.get(conversation, ())) >= mirror.MIRRORS_MAX:
+        if len(self._by_connection.get(connection, ())) >= mirror.MIRRORS_MAX:
             stream.send(Status.TOO_MANY, Piece(_NOTHING))
         elif request.zxid > tree.zxid:
             stream.send(Status.TOO_EARLY, Piece(_NOTHING))
         elif is_new and not stream.may_read(tree.acl(stream.top)):
             stream.send(Status.CLOSED, Piece(_NOTHING))
         else:
-            self._by_connection.setdefault(conversation, {})[stream.number] = stream
+            self._by_connection.setdefault(connection, {})[stream.number] = stream
             self.streams.setdefault(stream.top, {})[stream] = None
             if ticket and request.zxid < tree.zxid and self.read_gap is not None:
                 is_trusted = self.key is None or compare_digest(
@@ -205,26 +205,26 @@ class Mirrors:
         stream.is_open = False
         stream.queue.clear()
         stream.rows.clear()
-        del self.streams[stream.top][stream], self._by_connection[stream.conversation][stream.number]
+        del self.streams[stream.top][stream], self._by_connection[stream.connection][stream.number]
         if not self.streams[stream.top]:
             del self.streams[stream.top]
-        if not self._by_connection[stream.conversation]:
-            del self._by_connection[stream.conversation]
+        if not self._by_connection[stream.connection]:
+            del self._by_connection[stream.connection]
 
-    def drop(self, conversation: ClientConnection) -> None:
+    def drop(self, connection: ClientConnection) -> None:
         """Close the streams of a connection that has ended."""
-        for stream in list(self._by_connection.get(conversation, {}).values()):
+        for stream in list(self._by_connection.get(connection, {}).values()):
             self._close(stream)
 
-    def weight_bytes(self, conversation: ClientConnection) -> int:
+    def weight_bytes(self, connection: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
-        feeds = self._by_connection.get(conversation)
+        feeds = self._by_connection.get(connection)
         return sum([stream.weight_bytes for stream in feeds.values()]) if feeds else 0
 
-    def on_identified(self, conversation: ClientConnection) -> None:
+    def on_identified(self, connection: ClientConnection) -> None:
         """Resend a connection's mirrors after a login, because it may now read more."""
-        for stream in list(self._by_connection.get(conversation, {}).values()):
-            if stream.identities == conversation.identities:
+        for stream in list(self._by_connection.get(connection, {}).values()):
+            if stream.identities == connection.identities:
                 continue
             if stream.queue or stream.gap is not None:
                 self._overrun(stream)  # The queued data was filtered for the old identities, and needs their tickets.
@@ -318,7 +318,7 @@ class Mirrors:
                 before = stream.weight_bytes
                 for rows in stream.rows:
                     rows.save(steps)
-                stream.conversation.account_memory(max(0, stream.weight_bytes - before))
+                stream.connection.account_memory(max(0, stream.weight_bytes - before))
             if stream.is_overrun or not stream.is_open:
                 continue
             for encoded in variants:
@@ -357,7 +357,7 @@ class Mirrors:
         if not stream.is_open or stream.is_overrun:
             return
         # Always queue a change whole, however large it is. Otherwise a stream might never make progress.
-        if stream.zxid >= 0 and stream.queued_bytes > QUEUED_BYTES_MAX // len(self._by_connection[stream.conversation]):
+        if stream.zxid >= 0 and stream.queued_bytes > QUEUED_BYTES_MAX // len(self._by_connection[stream.connection]):
             stream.is_overrun = True
             return
         stream.queue.append(item)
@@ -365,9 +365,7 @@ class Mirrors:
         if isinstance(item, SubtreeSnapshot):
             stream.rows.append(item)
         stream.zxid = -1 if isinstance(item, SubtreeSnapshot) or item.crc is None else item.zxid
-        stream.conversation.account_memory(
-            item.weight_bytes if isinstance(item, SubtreeSnapshot) else _queued_size(item)
-        )
+        stream.connection.account_memory(item.weight_bytes if isinstance(item, SubtreeSnapshot) else _queued_size(item))
 
     def _overrun(self, stream: MirrorStream) -> None:
         stream.is_overrun = True
@@ -392,7 +390,7 @@ class Mirrors:
                 before = item.weight_bytes
                 if (entry := item.next_entry()) is not None:
                     stream.send(Status.PARTIAL, Piece(msgpack.packb((entry,))))
-                    stream.conversation.account_memory(max(0, item.weight_bytes - before))
+                    stream.connection.account_memory(max(0, item.weight_bytes - before))
                     continue
             stream.queued_bytes -= _queued_size(queue.popleft())
             if isinstance(item, SubtreeSnapshot):

@@ -39,7 +39,7 @@ class Proposal:
     """
 
     txn: Txn | SetDataFields | CreateFields
-    conversation: Requester | None
+    connection: Requester | None
     xid: int
     opcode: int
     started_ms: int

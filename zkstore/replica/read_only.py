@@ -46,22 +46,22 @@ class ReadOnlyRole(IdleRole):
         """Renew the session's timeout. Return False if the session is no longer alive."""
         return self._replica.local_sessions.touch(session_id, self._replica.now_ms)
 
-    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Queue the refusal of a write."""
         failure = NotReadOnlyError.code, b""
-        refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, self._replica.now_ms, (), failure)
+        refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, self._replica.now_ms, (), failure)
         self._refused.append(refused)
         return refused
 
     def propose_set(
-        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Queue the refusal of a setData."""
-        return self.propose_request(conversation, xid, Opcode.SET_DATA, Reader(data, start, stop))
+        return self.propose_request(connection, xid, Opcode.SET_DATA, Reader(data, start, stop))
 
     def propose_create(
         self,
-        conversation: ClientConnection,
+        connection: ClientConnection,
         xid: int,
         opcode: int,
         data: bytes,
@@ -70,9 +70,9 @@ class ReadOnlyRole(IdleRole):
         path_length: int,
     ) -> Proposal:
         """Queue the refusal of a create or create2."""
-        return self.propose_request(conversation, xid, opcode, Reader(data, start, stop))
+        return self.propose_request(connection, xid, opcode, Reader(data, start, stop))
 
-    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Return None, so that `clients.reads.sync` refuses the request."""
         return None
 
@@ -81,14 +81,14 @@ class ReadOnlyRole(IdleRole):
         while self._refused:
             batch, self._refused = self._refused, []
             for proposal in batch:
-                conversation = proposal.conversation
-                assert isinstance(conversation, ClientConnection) and proposal.failure is not None
-                reply_to_write(self._replica, conversation, proposal, self._replica.tree.zxid, *proposal.failure)
+                connection = proposal.connection
+                assert isinstance(connection, ClientConnection) and proposal.failure is not None
+                reply_to_write(self._replica, connection, proposal, self._replica.tree.zxid, *proposal.failure)
 
-    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
+    def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Refuse to create a global session. Local sessions are created by `clients.sessions.connect`."""
-        conversation.end("this server is in read-only mode, and opens sessions with localSessionsEnabled=true only")
+        connection.end("this server is in read-only mode, and opens sessions with localSessionsEnabled=true only")
 
-    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Close the connection. The global session may still be alive, so the client must try another server."""
-        conversation.end("this server is in read-only mode, and cannot resume a global session")
+        connection.end("this server is in read-only mode, and cannot resume a global session")

@@ -133,14 +133,14 @@ class Replica(ReplicaState):
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
         stay = self.pending_connections if newcomers.should_hold(self) else {}
-        ended = [each for each in self.conversations if each.state != ConnectionState.HANDSHAKE and each not in stay]
-        for conversation in ended:
-            conversation.end(None)
+        ended = [each for each in self.connections if each.state != ConnectionState.HANDSHAKE and each not in stay]
+        for connection in ended:
+            connection.end(None)
         if ended:
             self.notice(f"{len(ended)} clients' connections closed: {reason}")
         for _, proposals in self._pending:
             for proposal in proposals:
-                proposal.conversation = None
+                proposal.connection = None
                 proposal.size = 0
         self.outstanding.clear()
         self.outstanding_bytes = 0
@@ -182,22 +182,20 @@ class Replica(ReplicaState):
 
     def open_connection(self, peer: tuple[str, int], fixed_bytes: int = limits.CONNECTION_BYTES) -> ClientConnection:
         """Return a new connection for a client at `peer`. It takes `fixed_bytes` of memory while idle."""
-        conversation = ClientConnection(
-            peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes
-        )
-        self.conversations[conversation] = None
-        self.memory.add(conversation)
-        return conversation
+        connection = ClientConnection(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
+        self.connections[connection] = None
+        self.memory.add(connection)
+        return connection
 
-    def receive(self, conversation: ClientConnection, data: bytes) -> None:
+    def receive(self, connection: ClientConnection, data: bytes) -> None:
         """Process a client's bytes. Pass b"" to continue with buffered input after backpressure ends.
 
         This does not raise. A protocol error ends the connection, and sets its `end_reason`.
         """
         if self._serve_all is None or self.outstanding_bytes > self.outstanding_bytes_max:
-            requests.receive(self, conversation, data, self._serve)
+            requests.receive(self, connection, data, self._serve)
         else:
-            self._serve_all(self, ((conversation, data),), self._receive)
+            self._serve_all(self, ((connection, data),), self._receive)
 
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Like `receive`, for several clients. Those with a session and no buffered input go straight to `serve`."""
@@ -205,21 +203,21 @@ class Replica(ReplicaState):
             self._serve_all(self, arrivals, self._receive)
             return
         serve = self._serve
-        for conversation, data in arrivals:
-            if conversation.inbox or conversation.state is not _SERVING:
-                self._receive(conversation, data)
+        for connection, data in arrivals:
+            if connection.inbox or connection.state is not _SERVING:
+                self._receive(connection, data)
                 continue
             try:
-                serve(self, conversation, data)
+                serve(self, connection, data)
             except ProtocolError as error:
-                conversation.end(str(error))
+                connection.end(str(error))
 
-    def _receive(self, conversation: ClientConnection, data: bytes) -> None:
-        requests.receive(self, conversation, data, self._serve)
+    def _receive(self, connection: ClientConnection, data: bytes) -> None:
+        requests.receive(self, connection, data, self._serve)
 
-    def is_blocked(self, conversation: ClientConnection) -> bool:
+    def is_blocked(self, connection: ClientConnection) -> bool:
         """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
-        return requests.is_blocked(self, conversation)
+        return requests.is_blocked(self, connection)
 
     def resume_clients(self) -> None:
         """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.
@@ -232,9 +230,9 @@ class Replica(ReplicaState):
             self.ready.update(self.stalled)  # The network layer will see that they can continue.
             self.stalled.clear()
         while self.just_connected:
-            conversation, _ = self.just_connected.popitem()
-            if conversation.has_input:
-                self.receive(conversation, b"")
+            connection, _ = self.just_connected.popitem()
+            if connection.has_input:
+                self.receive(connection, b"")
 
     # --- segments ---------------------------------------------------------------------------------
 
@@ -297,8 +295,8 @@ class Replica(ReplicaState):
             if syncs.waiting or witness is not None or publishes_each:
                 for number, proposal in enumerate(proposals, segment.first_zxid):
                     syncs.complete_before(number)
-                    if isinstance(proposal.conversation, ClientConnection):
-                        answers.reply_to_syncs(self, proposal.conversation)
+                    if isinstance(proposal.connection, ClientConnection):
+                        answers.reply_to_syncs(self, proposal.connection)
                     opened = mirrors.before_txn(number, proposal.txn) if publishes_each else None
                     if witness is None:
                         commits.commit(proposal, number)

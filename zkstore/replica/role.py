@@ -143,17 +143,17 @@ class Role(Protocol):
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
 
-    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Submit any write request."""
 
     def propose_set(
-        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         """Submit a setData whose body is data[start:stop]. `path_length` was read at `start`, and is not validated."""
 
     def propose_create(
         self,
-        conversation: ClientConnection,
+        connection: ClientConnection,
         xid: int,
         opcode: int,
         data: bytes,
@@ -163,16 +163,16 @@ class Role(Protocol):
     ) -> Proposal:
         """Submit a create or create2. The arguments are as for `propose_set`."""
 
-    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync. Return the entry to queue on the connection, or None if it need not wait."""
 
-    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
+    def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Create a session. This leads to `clients.sessions.admit`, or closes the connection."""
 
-    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session. This leads to `clients.sessions.admit` or `refuse`, or closes the connection."""
 
-    def on_identified(self, conversation: ClientConnection) -> None:
+    def on_identified(self, connection: ClientConnection) -> None:
         """Called when a client has obtained its session or a new identity."""
 
     def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
@@ -219,17 +219,17 @@ class IdleRole:
         """Return False: an idle server has no live sessions."""
         return False
 
-    def propose_request(self, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
+    def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         raise self._not_serving_error()
 
     def propose_set(
-        self, conversation: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
+        self, connection: ClientConnection, xid: int, data: bytes, start: int, stop: int, path_length: int
     ) -> Proposal:
         raise self._not_serving_error()
 
     def propose_create(
         self,
-        conversation: ClientConnection,
+        connection: ClientConnection,
         xid: int,
         opcode: int,
         data: bytes,
@@ -239,21 +239,21 @@ class IdleRole:
     ) -> Proposal:
         raise self._not_serving_error()
 
-    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         raise self._not_serving_error()
 
     def _not_serving_error(self) -> AssertionError:
         return AssertionError("a server without a leader has no sessions, but received a request")
 
-    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
+    def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Close the connection, so that the client tries another server."""
-        conversation.end(f"no sessions are served: {self.reason}")
+        connection.end(f"no sessions are served: {self.reason}")
 
-    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Close the connection, so that the client tries another server, where its session may be alive."""
-        conversation.end(f"no sessions are served: {self.reason}")
+        connection.end(f"no sessions are served: {self.reason}")
 
-    def on_identified(self, conversation: ClientConnection) -> None:
+    def on_identified(self, connection: ClientConnection) -> None:
         """Do nothing: this client cannot write."""
 
     def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:

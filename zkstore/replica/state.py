@@ -110,7 +110,7 @@ class ReplicaState:
         "audit",
         "by_session",
         "children_cache",
-        "conversations",
+        "connections",
         "digests",
         "epoch_zxid",
         "extension",
@@ -178,7 +178,7 @@ class ReplicaState:
         self.pending_connections: dict[ClientConnection, ConnectRequest] = {}
         self.hold_until_ms = now_ms
         self.held_for_switch: dict[ClientConnection, ConnectRequest] | None = None
-        self.conversations: dict[ClientConnection, None] = {}
+        self.connections: dict[ClientConnection, None] = {}
         self.ready: dict[ClientConnection, None] = {}
         self.figures = Stats()
         self.long_requests = LongRequests()
@@ -237,18 +237,18 @@ class ReplicaState:
         """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
 
-    def remove_connection(self, conversation: ClientConnection) -> None:
+    def remove_connection(self, connection: ClientConnection) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
-        self.conversations.pop(conversation, None)
-        self.figures.sent += conversation.sent
-        self.watches.drop(conversation)
-        self.mirrors.drop(conversation)
-        conversation.waiting.clear()
-        self.just_connected.pop(conversation, None)
-        self.stalled.pop(conversation, None)
-        self.pending_connections.pop(conversation, None)
-        if self.by_session.get(conversation.session_id) is conversation:
-            del self.by_session[conversation.session_id]
+        self.connections.pop(connection, None)
+        self.figures.sent += connection.sent
+        self.watches.drop(connection)
+        self.mirrors.drop(connection)
+        connection.waiting.clear()
+        self.just_connected.pop(connection, None)
+        self.stalled.pop(connection, None)
+        self.pending_connections.pop(connection, None)
+        if self.by_session.get(connection.session_id) is connection:
+            del self.by_session[connection.session_id]
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""

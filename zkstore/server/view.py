@@ -168,7 +168,7 @@ class ServerView:
             latency_max_ms=figures.latency_max_ms,
             received=figures.received,
             sent=self._sent(),
-            connections=len(self._port.connections),
+            connections=len(self._port.clients),
             outstanding=self._replica.role.outstanding_count,
             zxid=self._replica.tree.zxid,
             mode=self._mode(),
@@ -176,7 +176,7 @@ class ServerView:
         )
 
     def _sent(self) -> int:
-        return self._replica.figures.sent + sum(conversation.sent for conversation in self._replica.conversations)
+        return self._replica.figures.sent + sum(connection.sent for connection in self._replica.connections)
 
     def _mode(self) -> str:
         if self._config.ensemble is None:
@@ -251,10 +251,7 @@ class ServerView:
     def connections(self) -> Iterable[ConnectionStats]:
         """Return the stats of every client connection. Each is read when the iteration reaches it."""
         replica, handshake_ms = self._replica, self._config.handshake_timeout_ms
-        return (
-            _connection(connection, replica.time_ms, handshake_ms)
-            for connection in list(self._port.connections.values())
-        )
+        return (_connection(client, replica.time_ms, handshake_ms) for client in list(self._port.clients.values()))
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
         """Return the sessions by expiry time, which only the leader tracks. In read-only mode, return local ones."""
@@ -292,13 +289,13 @@ class ServerView:
     def data_watches(self) -> Iterable[tuple[bytes, Collection[int]]]:
         """Return each path that has data watches, with the sessions that hold them."""
         return (
-            (path, [conversation.session_id for conversation in watchers])
+            (path, [connection.session_id for connection in watchers])
             for path, watchers in self._replica.watches.by_path()
         )
 
     def watched_paths(self) -> Iterable[tuple[int, Collection[bytes]]]:
         """Return each session that has data watches, with their paths."""
-        return ((conversation.session_id, paths) for conversation, paths in self._replica.watches.by_watcher() if paths)
+        return ((connection.session_id, paths) for connection, paths in self._replica.watches.by_watcher() if paths)
 
     def digests(self) -> Iterable[tuple[int, int]]:
         """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""
@@ -324,16 +321,16 @@ class ServerView:
         """
         attached = list(self._replica.by_session.values())
         chosen = random.sample(attached, round(len(attached) * percentage / 100))
-        for conversation in chosen:
-            conversation.end(None)
+        for connection in chosen:
+            connection.end(None)
         self._port.settle()
         return len(chosen)
 
     def reset_connection_statistics(self) -> None:
         """Reset the counters and latencies of every connection."""
-        for conversation in self._replica.conversations:
-            self._replica.figures.sent += conversation.sent
-            conversation.reset_statistics()
+        for connection in self._replica.connections:
+            self._replica.figures.sent += connection.sent
+            connection.reset_statistics()
 
     def reset_server_statistics(self) -> None:
         """Reset the server's counters and latencies. Gauges and the number of crash dumps are not affected."""
@@ -348,45 +345,45 @@ class ServerView:
             *(learner.acks_ms for learner in self.member.peer.learners() if learner.acks_ms),
         ):
             summary.reset()
-        self._replica.figures.sent = -sum(conversation.sent for conversation in self._replica.conversations)
+        self._replica.figures.sent = -sum(connection.sent for connection in self._replica.connections)
         if self.role_metrics is not None:
             self.role_metrics.reset()
         self._disk.sync_ms.reset()
         self._checkpoints.duration_ms.reset()
 
 
-def _connection(connection: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionStats:
-    """Return a connection's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
-    conversation = connection.conversation
-    host, port = conversation.peer
-    is_idle = conversation.state in (ConnectionState.HANDSHAKE, ConnectionState.ENDED)
+def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -> ConnectionStats:
+    """Return a client's stats at `time_ms`. Until it has a session, the handshake timeout sets its expiry."""
+    connection = client.connection
+    host, port = connection.peer
+    is_idle = connection.state in (ConnectionState.HANDSHAKE, ConnectionState.ENDED)
     return ConnectionStats(
         host=host,
         port=port,
-        interest=0 if is_idle else connection.interest & 5,
-        queued=len(conversation.waiting),
-        received=conversation.received,
-        sent=conversation.sent,
-        expires_ms=time_ms + (conversation.timeout_ms or handshake_timeout_ms),
-        session=_session(conversation) if conversation.session_id else None,
-        is_secure=connection.channel is not None,
+        interest=0 if is_idle else client.interest & 5,
+        queued=len(connection.waiting),
+        received=connection.received,
+        sent=connection.sent,
+        expires_ms=time_ms + (connection.timeout_ms or handshake_timeout_ms),
+        session=_session(connection) if connection.session_id else None,
+        is_secure=client.channel is not None,
     )
 
 
-def _session(conversation: ClientConnection) -> SessionStats:
-    reply_count = max(1, conversation.sent)
+def _session(connection: ClientConnection) -> SessionStats:
+    reply_count = max(1, connection.sent)
     return SessionStats(
-        session_id=conversation.session_id,
-        last_operation=_OPERATION_CODES.get(conversation.last_opcode, "NA"),
-        established_ms=conversation.established_ms,
-        timeout_ms=conversation.timeout_ms,
-        last_cxid=conversation.last_xid,
-        last_zxid=conversation.last_zxid,
-        last_response_ms=conversation.last_response_ms,
-        last_latency_ms=conversation.last_latency_ms,
+        session_id=connection.session_id,
+        last_operation=_OPERATION_CODES.get(connection.last_opcode, "NA"),
+        established_ms=connection.established_ms,
+        timeout_ms=connection.timeout_ms,
+        last_cxid=connection.last_xid,
+        last_zxid=connection.last_zxid,
+        last_response_ms=connection.last_response_ms,
+        last_latency_ms=connection.last_latency_ms,
         latency_min_ms=0,
-        latency_avg_ms=round(conversation.latency_total_ms / reply_count, 4),
-        latency_max_ms=conversation.latency_max_ms,
+        latency_avg_ms=round(connection.latency_total_ms / reply_count, 4),
+        latency_max_ms=connection.latency_max_ms,
     )
 
 

@@ -138,10 +138,10 @@ class TakeoverParticipant:
 
     # --- requests from the command --------------------------------------------------------------------
 
-    def _word(self, conversation: ClientConnection, following: bytes) -> bytes | None:
-        """Handle the four-letter word. See `replica.conversation.FourLetterWordHandler`. Raises ProtocolError."""
+    def _word(self, connection: ClientConnection, following: bytes) -> bytes | None:
+        """Handle the four-letter word. See `replica.connection.FourLetterWordHandler`. Raises ProtocolError."""
         message = succession_call.decode(following)
-        return None if message is None else succession_call.encode_report(self._handle(message, conversation.peer[0]))
+        return None if message is None else succession_call.encode_report(self._handle(message, connection.peer[0]))
 
     def _handle(self, message: Mapping[str, Any], address: str) -> Mapping[str, Any]:
         verb = message.get("verb")

@@ -64,7 +64,7 @@ def test_another_identity_is_not_enough(stranger: Client) -> None:
 def test_whom_the_connection_itself_proves_is_served_at_once() -> None:
     assert World(demanded_schemes=frozenset({"ip", "sasl"})).client().get_data(b"/").code == 0
     stranger = World(demanded_schemes=frozenset({"x509"})).stranger()
-    add_identities(stranger.world.replica, stranger.conversation, [Identity("x509", "CN=bob")])
+    add_identities(stranger.world.replica, stranger.connection, [Identity("x509", "CN=bob")])
     assert stranger.connect().get_data(b"/").code == 0
 
 

@@ -133,7 +133,7 @@ def test_nothing_is_kept_for_persistent_watches(world: World, owner: Client) -> 
     stranger.set_watches(SetWatches2(0, (), (), (), (SECRET,), (SECRET,)))
     owner.set_data(SECRET, b"new")
     owner.create(SECRET + b"/child", acl=CLOSED)
-    assert stranger.conversation.withheld == {}
+    assert stranger.connection.withheld == {}
 
 
 def test_a_watch_that_is_set_again_fires_once_the_znode_is_open(world: World, owner: Client) -> None:

@@ -25,7 +25,7 @@ def test_every_session_has_its_own_id_password_and_zxid(world: World) -> None:
 def test_the_answer_waits_for_the_disk(world: World) -> None:
     stranger = world.stranger()
     stranger.greet()
-    assert stranger.conversation.state == ConnectionState.CONNECTING
+    assert stranger.connection.state == ConnectionState.CONNECTING
     world.seal()
     assert stranger.frames() == []
     world.finish()
@@ -70,9 +70,9 @@ def test_a_reconnect_takes_the_session_over_and_ends_the_old_connection_silently
     again = client.reconnect()
     assert (again.session_id, again.password) == (client.session_id, client.password)
     assert client.is_ended
-    assert client.conversation.end_reason is None
+    assert client.connection.end_reason is None
     assert client.output() == b""
-    assert client.world.replica.by_session == {again.session_id: again.conversation}
+    assert client.world.replica.by_session == {again.session_id: again.connection}
 
 
 def test_a_reconnect_writes_nothing_keeps_ephemerals_and_forgets_watches_and_identities(client: Client) -> None:
@@ -139,7 +139,7 @@ def test_a_client_from_the_future_is_sent_elsewhere_without_an_answer(client: Cl
     stranger.greet(last_zxid_seen=client.world.tree.zxid + 1, **identity)
     assert stranger.output() == b""
     assert stranger.is_ended
-    assert "zxid 0x2" in (stranger.conversation.end_reason or "")
+    assert "zxid 0x2" in (stranger.connection.end_reason or "")
     assert not client.is_ended
 
 
@@ -170,8 +170,8 @@ def test_what_is_no_connect_request_ends_the_conversation_with_a_reason(world: W
     stranger.receive(handshake)
     assert stranger.output() == b""
     assert stranger.is_ended
-    assert stranger.conversation.end_reason
-    assert not world.replica.conversations
+    assert stranger.connection.end_reason
+    assert not world.replica.connections
 
 
 def test_while_a_session_is_made_a_client_cannot_fill_the_memory(world: World) -> None:
@@ -184,7 +184,7 @@ def test_while_a_session_is_made_a_client_cannot_fill_the_memory(world: World) -
 
 
 def test_four_letter_words_are_answered_in_place_of_a_handshake(world: World) -> None:
-    world.replica.words[b"ruok"] = lambda conversation, rest: b"imok"
+    world.replica.words[b"ruok"] = lambda connection, rest: b"imok"
     stranger = world.stranger()
     for byte in b"ruok\n":
         stranger.receive(bytes([byte]))
@@ -193,7 +193,7 @@ def test_four_letter_words_are_answered_in_place_of_a_handshake(world: World) ->
 
 
 def test_a_word_may_wait_for_its_argument(world: World) -> None:
-    world.replica.words[b"stmk"] = lambda conversation, rest: rest[:8] if len(rest) >= 8 else None
+    world.replica.words[b"stmk"] = lambda connection, rest: rest[:8] if len(rest) >= 8 else None
     stranger = world.stranger()
     stranger.receive(b"stmk")
     stranger.receive(b"1234")

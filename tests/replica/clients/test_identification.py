@@ -27,11 +27,11 @@ def frame(xid: int, opcode: int, body: bytes = b"") -> bytes:
 
 def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_else(client: Client) -> None:
     somebody = client.world.client()
-    add_identities(somebody.world.replica, somebody.conversation, [Identity("x509", "CN=ann")])
-    before = somebody.conversation.identities
+    add_identities(somebody.world.replica, somebody.connection, [Identity("x509", "CN=ann")])
+    before = somebody.connection.identities
     assert somebody.add_auth("x509", b"CN=somebody else") == 0
     assert somebody.add_auth("x509", None) == 0
-    assert somebody.conversation.identities == before
+    assert somebody.connection.identities == before
     assert not somebody.is_ended
     assert client.add_auth("x509", b"CN=ann") == -115
     assert client.is_ended
@@ -40,7 +40,7 @@ def test_x509_is_granted_to_whom_a_certificate_has_made_somebody_and_to_nobody_e
 def test_a_password_proves_the_digest_of_the_servers_own_algorithm() -> None:
     client = World(digest_algorithm="sha256", super_digest=digest_id(b"super:test", "sha256")).client()
     assert client.add_auth("digest", b"super:test") == 0
-    assert client.conversation.identities[1:] == (SUPER, Identity("digest", digest_id(b"super:test", "sha256")))
+    assert client.connection.identities[1:] == (SUPER, Identity("digest", digest_id(b"super:test", "sha256")))
 
 
 def test_nobody_logs_in_by_digest_where_acls_do_not_know_it() -> None:
@@ -127,17 +127,17 @@ def test_a_declined_sasl_exchange_that_goes_on_ends_the_connection(client: Clien
 def test_an_identity_longer_than_servers_tell_each_other_is_refused(client: Client) -> None:
     longest = limits.PEER_TEXT_BYTES_MAX - len(":") - 28  # after the name stands a SHA-1 in base64
     assert client.add_auth("digest", b"u" * longest + b":password") == 0
-    forward = Forward(FORWARD, 1, 1, 1, 1, b"", client.conversation.identities, 4000)
+    forward = Forward(FORWARD, 1, 1, 1, 1, b"", client.connection.identities, 4000)
     assert decode(encode(forward)) == forward
     assert client.add_auth("digest", b"u" * (longest + 1) + b":password") == -115
     assert client.is_ended
-    assert "an identity has 4097 characters; the limit is 4096" in (client.conversation.end_reason or "")
+    assert "an identity has 4097 characters; the limit is 4096" in (client.connection.end_reason or "")
 
 
 def test_a_certificate_with_such_a_subject_ends_the_connection(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(distinguished_name, "subject_of", lambda certificate: "CN=" + "a" * 5000)
     with pytest.raises(ProtocolError, match="subject is refused: an identity has 5003 characters"):
-        authenticate_certificate(client.world.replica, client.conversation, b"")
+        authenticate_certificate(client.world.replica, client.connection, b"")
 
 
 def test_one_client_is_a_bounded_number_of_people(client: Client) -> None:
@@ -145,4 +145,4 @@ def test_one_client_is_a_bounded_number_of_people(client: Client) -> None:
         assert client.add_auth("digest", b"user%d:password" % number) == 0
     assert client.add_auth("digest", b"user0:password") == 0
     assert client.add_auth("digest", b"one more:password") == -115
-    assert "more than 256 identities" in (client.conversation.end_reason or "")
+    assert "more than 256 identities" in (client.connection.end_reason or "")

@@ -140,10 +140,10 @@ def test_who_asks_more_than_may_wait_is_not_read_until_it_is_less(
         other.send.create(b"/n%d" % number)
     client.receive(b"".join(frames))
     assert client.is_blocked
-    assert client.conversation.paused
+    assert client.connection.paused
     world.run_disk()
     answers = codes(client)
-    while client.conversation.paused and not client.is_blocked:
+    while client.connection.paused and not client.is_blocked:
         client.receive(b"")
         answers += codes(client)
     assert answers == [(xid, 0) for xid in range(9, 16)]

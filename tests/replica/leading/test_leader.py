@@ -153,7 +153,7 @@ def test_a_forwarded_request_has_the_rights_of_its_client(leader: Leader) -> Non
     leader.forward(3, session, Opcode.SET_DATA, SetDataRequest(b"/mine", b"z", -1).encode())
     leader.seal()
     assert leader.leading.claims[LINK] == ((0, 3, 0, b""),)
-    assert Identity("ip", "10.0.0.1") not in client.conversation.identities
+    assert Identity("ip", "10.0.0.1") not in client.connection.identities
 
 
 def test_a_session_with_an_id_that_is_taken_is_not_opened(leader: Leader) -> None:

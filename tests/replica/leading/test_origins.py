@@ -34,7 +34,7 @@ def followed(segments: list[Segment]) -> OriginNotes:
 def test_a_session_begins_with_where_its_client_is() -> None:
     world = World()
     client = world.client("10.0.0.7")
-    port = client.conversation.peer[1]
+    port = client.connection.peer[1]
     zxid = client.create(b"/a").zxid
     assert noted(world) == [OriginNote(1, client.session_id, Origin(f"10.0.0.7:{port}", ()))]
     assert followed(world.segments).at(client.session_id, zxid) == Origin(f"10.0.0.7:{port}", ())
@@ -73,8 +73,8 @@ def test_a_client_that_comes_back_writes_from_elsewhere() -> None:
     again = client.reconnect()
     second = again.set_data(b"/a").zxid
     origins = followed(world.segments)
-    assert origins.at(client.session_id, first) == Origin(f"127.0.0.1:{client.conversation.peer[1]}", ())
-    assert origins.at(client.session_id, second) == Origin(f"127.0.0.1:{again.conversation.peer[1]}", ())
+    assert origins.at(client.session_id, first) == Origin(f"127.0.0.1:{client.connection.peer[1]}", ())
+    assert origins.at(client.session_id, second) == Origin(f"127.0.0.1:{again.connection.peer[1]}", ())
 
 
 def test_no_password_reaches_the_log() -> None:
@@ -148,7 +148,7 @@ def test_notes_that_are_too_many_for_one_segment_wait_for_the_next(monkeypatch: 
     origins = followed(world.segments)
     for client in clients:
         found = origins.at(client.session_id, world.tree.zxid)
-        assert found is not None and found.address.endswith(f":{client.conversation.peer[1]}")
+        assert found is not None and found.address.endswith(f":{client.connection.peer[1]}")
 
 
 # --- learners' clients ----------------------------------------------------------------------------
@@ -160,7 +160,7 @@ def test_a_learners_client_is_noted_by_its_own_address() -> None:
     client = ensemble.followers()[0].client("10.0.0.9")
     client.add_auth("digest", SECRET)
     zxid = client.create(b"/a").zxid
-    port = client.conversation.peer[1]
+    port = client.connection.peer[1]
     for host in ensemble.nodes.values():
         origins = followed(host.disk.segments)
         assert origins.at(client.session_id, zxid) == Origin(f"10.0.0.9:{port}", (USER,))
@@ -178,7 +178,7 @@ def test_a_session_that_moves_between_servers_is_noted_where_it_is() -> None:
     again.greeted()
     zxid = again.create(b"/a").zxid
     found = followed(other.disk.segments).at(client.session_id, zxid)
-    assert found == Origin(f"10.0.0.8:{again.conversation.peer[1]}", ())
+    assert found == Origin(f"10.0.0.8:{again.connection.peer[1]}", ())
 
 
 @pytest.mark.parametrize("place", ["leader", "follower"])
@@ -189,7 +189,7 @@ def test_what_a_session_writes_that_only_one_server_knows_is_noted_too(place: st
     client = host.client("10.0.0.6")
     zxid = client.create(b"/a").zxid
     found = followed(host.disk.segments).at(client.session_id, zxid)
-    assert found == Origin(f"10.0.0.6:{client.conversation.peer[1]}", ())
+    assert found == Origin(f"10.0.0.6:{client.connection.peer[1]}", ())
 
 
 def test_a_learner_that_says_a_client_came_back_has_it_noted() -> None:

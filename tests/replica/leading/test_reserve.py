@@ -121,7 +121,7 @@ def test_sessions_that_are_left_behind_are_bounded_while_the_tree_is_full(world:
         client.vanish()
         opened += 1
     world.run_disk()
-    assert (opened, client.conversation.end_reason) == (6_144, "the server has no memory for another session")
+    assert (opened, client.connection.end_reason) == (6_144, "the server has no memory for another session")
     assert world.client("10.0.0.2").session_id
     for _ in range(15):
         world.pass_time(3_000)

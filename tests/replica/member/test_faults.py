@@ -35,7 +35,7 @@ def test_a_server_whose_tree_differs_stops_and_says_where(ensemble: Ensemble) ->
 def refusal(stranger: Client) -> str:
     stranger.greet()
     assert stranger.is_ended
-    return stranger.conversation.end_reason or ""
+    return stranger.connection.end_reason or ""
 
 
 def test_a_learner_that_says_what_none_would_is_hung_up_on(ensemble: Ensemble) -> None:

@@ -75,14 +75,14 @@ def test_a_server_without_a_quorum_serves_nobody_but_answers_words(ensemble: Ens
     node = ensemble.followers()[0]
     ensemble.isolate(node.server_id)
     ensemble.pass_time(12_000)
-    node.replica.words[b"ruok"] = lambda conversation, rest: b"imok"
+    node.replica.words[b"ruok"] = lambda connection, rest: b"imok"
     stranger, asking, returning = node.stranger(), node.stranger(), node.stranger()
     stranger.greet()
     returning.greet(session_id=1)
     asking.receive(b"ruok")
     for refused in (stranger, returning):
         assert refused.is_ended
-        assert "no sessions are served" in (refused.conversation.end_reason or "")
+        assert "no sessions are served" in (refused.connection.end_reason or "")
         assert refused.output() == b""
     assert asking.output() == b"imok"
 

@@ -60,7 +60,7 @@ def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensembl
 def test_a_client_with_long_identities_cannot_put_many_writes_before_its_neighbours(follower: Host) -> None:
     client = with_long_identities(follower, 30)
     client.receive(sets(2000))
-    assert len(client.conversation.waiting) == BACKPRESSURE_INTERVAL
+    assert len(client.connection.waiting) == BACKPRESSURE_INTERVAL
     assert client.is_blocked
 
 
@@ -94,8 +94,8 @@ def test_no_way_in_adds_an_identity_that_the_leader_would_refuse(ensemble: Ensem
     follower = ensemble.followers()[0]
     client, longest = follower.client(), "€" * limits.PEER_TEXT_BYTES_MAX
     with pytest.raises(IdentityLimitError, match="an identity has 4097 characters; the limit is 4096"):
-        add_identities(follower.replica, client.conversation, [Identity(scheme, f"{longest}x")])
-    add_identities(follower.replica, client.conversation, [Identity(scheme, longest)])
+        add_identities(follower.replica, client.connection, [Identity(scheme, f"{longest}x")])
+    add_identities(follower.replica, client.connection, [Identity(scheme, longest)])
     assert client.create(b"/a").code == 0
     ensemble.check()
 

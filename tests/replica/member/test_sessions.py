@@ -34,7 +34,7 @@ def test_a_write_by_the_server_that_a_session_has_left_fails_and_ends_the_connec
     ensemble.settle()
     assert client.is_ended
     assert client.answers() == []
-    assert "moved" in (client.conversation.end_reason or "")
+    assert "moved" in (client.connection.end_reason or "")
     txn = segment.txns(ensemble.leader().disk.segments[-1])[-1]
     assert (txn[0], txn[1], txn[-1]) == (ERROR, client.session_id, MOVED)
     assert again.exists(b"/a").code == -101

@@ -117,10 +117,10 @@ class World:
         self.disk.threads.clear()
 
 
-def replies(conversation: ClientConnection) -> list[Reply]:
-    data = b"".join(conversation.out)
-    conversation.out.clear()
-    conversation.out_bytes = 0
+def replies(connection: ClientConnection) -> list[Reply]:
+    data = b"".join(connection.out)
+    connection.out.clear()
+    connection.out_bytes = 0
     found = []
     while data:
         end = 4 + int.from_bytes(data[:4], "big")

@@ -77,7 +77,7 @@ def test_the_requests_of_an_input_are_answered() -> None:
 def test_an_answer_that_does_not_come_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     world = FuzzWorld()
     client = world.client()
-    monkeypatch.setattr(client.conversation.__class__, "reply", lambda *_: None)
+    monkeypatch.setattr(client.connection.__class__, "reply", lambda *_: None)
     client.request(Opcode.EXISTS, GET)
     with pytest.raises(AssertionError, match=r"was not answered \[1\]"):
         world.check()

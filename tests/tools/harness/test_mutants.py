@@ -72,8 +72,8 @@ def _events_behind_the_answers(patch: Patch) -> None:
         held.append((self, event))
 
     def settle(self: MiniWorld, once: Callable[[MiniWorld], None] = MiniWorld.settle) -> None:
-        for conversation, event in held:
-            original(conversation, *event)
+        for connection, event in held:
+            original(connection, *event)
         held.clear()
         once(self)
 
@@ -83,7 +83,7 @@ def _events_behind_the_answers(patch: Patch) -> None:
 
 
 def _set_watches_that_tells_nothing(patch: Patch) -> None:
-    patch.setitem(reads.READS, Opcode.SET_WATCHES2, lambda replica, conversation, body: b"")
+    patch.setitem(reads.READS, Opcode.SET_WATCHES2, lambda replica, connection, body: b"")
 
 
 def _an_impatient_leader(patch: Patch) -> None:

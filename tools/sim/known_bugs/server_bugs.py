@@ -312,9 +312,9 @@ def answers_exchanged(patches: Patches) -> None:
     def claim(self: LearnerRole, txns: Any, claims: tuple[Any, ...]) -> list[Proposal]:
         """Two neighbours of one opcode exchange tickets, where their conversations have nothing else here."""
         waiting = [self._forwarded[ticket] for _, ticket, _, _ in claims]
-        asking = [proposal.conversation for proposal in waiting]
+        asking = [proposal.connection for proposal in waiting]
         for index, (one, other) in enumerate(pairwise(waiting)):
-            is_alone = asking.count(one.conversation) == asking.count(other.conversation) == 1
+            is_alone = asking.count(one.connection) == asking.count(other.connection) == 1
             if one.opcode == other.opcode and is_alone:
                 first, second = claims[index], claims[index + 1]
                 exchanged = (first[0], second[1], *first[2:]), (second[0], first[1], *second[2:])
@@ -338,13 +338,13 @@ def carried_out_twice(patches: Patches) -> None:
     it had asked for one."""
     patches.set(quick, "extension", None)  # They would forward most sets themselves.
 
-    def forward(self: LearnerRole, conversation: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
+    def forward(self: LearnerRole, connection: Any, session_id: int, xid: int, opcode: int, body: bytes) -> Proposal:
         """Some sets of data go twice; for the second answer nobody waits."""
-        proposal: Proposal = original(self, conversation, session_id, xid, opcode, body)
+        proposal: Proposal = original(self, connection, session_id, xid, opcode, body)
         if opcode == Opcode.SET_DATA and self._ticket % 16 == 0:
             self._ticket += 1
             self._forwarded[self._ticket] = Proposal(UNKNOWN_TXN, None, xid, opcode, 0)
-            again = Forward(FORWARD, self._ticket, session_id, xid, opcode, body, conversation.identities, 0)
+            again = Forward(FORWARD, self._ticket, session_id, xid, opcode, body, connection.identities, 0)
             self._ensemble.relay(self._link, again)
         return proposal
 

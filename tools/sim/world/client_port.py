@@ -40,67 +40,63 @@ class Guests:
 
     def accepted(self, door: int) -> None:
         """Somebody has come."""
-        conversation = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + door % _PORTS))
-        self._by_door[door] = conversation
-        self._door_of[conversation] = door
+        connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + door % _PORTS))
+        self._by_door[door] = connection
+        self._door_of[connection] = door
 
     def came(self, door: int, data: bytes) -> None:
         """Bytes of a client."""
-        conversation = self._by_door.get(door)
-        if conversation is None:
+        connection = self._by_door.get(door)
+        if connection is None:
             return
-        if self._replica.is_blocked(conversation) or conversation in self._held:
-            held = self._held[conversation] = self._held.get(conversation, b"") + data
+        if self._replica.is_blocked(connection) or connection in self._held:
+            held = self._held[connection] = self._held.get(connection, b"") + data
             self.held_bytes_max = max(self.held_bytes_max, len(held))
             return
-        self._replica.receive(conversation, data)
+        self._replica.receive(connection, data)
         # A quick read's answer does not make it ready: the code that feeds a conversation collects its output.
-        self._replica.ready[conversation] = None
+        self._replica.ready[connection] = None
 
     def broke(self, door: int) -> None:
         """A client has gone."""
-        conversation = self._by_door.pop(door, None)
-        if conversation is not None:
-            del self._door_of[conversation]
-            self._held.pop(conversation, None)
-            conversation.on_socket_closed()
+        connection = self._by_door.pop(door, None)
+        if connection is not None:
+            del self._door_of[connection]
+            self._held.pop(connection, None)
+            connection.on_socket_closed()
 
     def flush(self) -> None:
         """Send what there is, and go on with input that waited for it."""
-        for conversation in [one for one in self._held if not self._replica.is_blocked(one)]:
-            self._feed_held(conversation)
+        for connection in [one for one in self._held if not self._replica.is_blocked(one)]:
+            self._feed_held(connection)
         while self._replica.ready:
             ready = list(self._replica.ready)
             self._replica.ready.clear()
-            for conversation in ready:
-                door = self._door_of.get(conversation)
+            for connection in ready:
+                door = self._door_of.get(connection)
                 if door is not None:
-                    self._empty(door, conversation)
+                    self._empty(door, connection)
 
-    def _feed_held(self, conversation: ClientConnection) -> None:
-        self._replica.receive(conversation, self._held.pop(conversation))
-        self._replica.ready[conversation] = None
+    def _feed_held(self, connection: ClientConnection) -> None:
+        self._replica.receive(connection, self._held.pop(connection))
+        self._replica.ready[connection] = None
 
-    def _empty(self, door: int, conversation: ClientConnection) -> None:
+    def _empty(self, door: int, connection: ClientConnection) -> None:
         replica = self._replica
-        self._send(door, conversation)
-        while (
-            conversation.paused
-            and not replica.is_blocked(conversation)
-            and conversation.state == ConnectionState.SERVING
-        ):
-            replica.receive(conversation, b"")
-            if not conversation.out:
+        self._send(door, connection)
+        while connection.paused and not replica.is_blocked(connection) and connection.state == ConnectionState.SERVING:
+            replica.receive(connection, b"")
+            if not connection.out:
                 break
-            self._send(door, conversation)
-        if conversation.state == ConnectionState.ENDED:
-            del self._by_door[door], self._door_of[conversation]
-            self._held.pop(conversation, None)
+            self._send(door, connection)
+        if connection.state == ConnectionState.ENDED:
+            del self._by_door[door], self._door_of[connection]
+            self._held.pop(connection, None)
             self._doors.hang_up(door)
 
-    def _send(self, door: int, conversation: ClientConnection) -> None:
-        if conversation.out:
-            data = b"".join(conversation.out)
-            conversation.out.clear()
-            conversation.out_bytes = 0
+    def _send(self, door: int, connection: ClientConnection) -> None:
+        if connection.out:
+            data = b"".join(connection.out)
+            connection.out.clear()
+            connection.out_bytes = 0
             self._doors.answer(door, data)

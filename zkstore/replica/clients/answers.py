@@ -41,95 +41,95 @@ THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
 
 
-def serve_read(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
+def serve_read(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
     """Serve a request that does not change the tree, and send the reply."""
     zxid = replica.tree.zxid
     read = READS.get(opcode)
     if read is None and opcode == _CLOSE_SESSION:  # Only a local session is closed without a txn.
-        conversation.reply(xid, zxid, 0, b"")
-        conversation.end(None)
+        connection.reply(xid, zxid, 0, b"")
+        connection.end(None)
         return
     if opcode == THROTTLED:
-        conversation.reply(xid, zxid, ThrottledOpError.code, b"")
+        connection.reply(xid, zxid, ThrottledOpError.code, b"")
         return
     if read is None:
-        conversation.reply(xid, -1, UnimplementedError.code, b"")
+        connection.reply(xid, -1, UnimplementedError.code, b"")
         return
     try:
-        answer = read(replica, conversation, body)
+        answer = read(replica, connection, body)
     except AnswerTooLargeError as error:
-        replica.notice(f"{conversation.peer[0]}:{conversation.peer[1]}, {Opcode(opcode).name}: {error}")
-        conversation.reply(xid, zxid, error.code, b"")
+        replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error}")
+        connection.reply(xid, zxid, error.code, b"")
     except RequestError as error:
-        conversation.reply(xid, zxid, error.code, b"")
+        connection.reply(xid, zxid, error.code, b"")
     except TruncatedRecordError:
-        conversation.reply(xid, zxid, MarshallingError.code, b"")
+        connection.reply(xid, zxid, MarshallingError.code, b"")
     else:
         if isinstance(answer, bytes):
-            conversation.reply(xid, zxid, 0, answer)
+            connection.reply(xid, zxid, 0, answer)
         else:
-            conversation.reply_in_parts(xid, zxid, 0, answer)
+            connection.reply_in_parts(xid, zxid, 0, answer)
 
 
 def reply_to_write(
-    replica: ReplicaState, conversation: ClientConnection, proposal: Proposal, zxid: int, code: int, body: bytes
+    replica: ReplicaState, connection: ClientConnection, proposal: Proposal, zxid: int, code: int, body: bytes
 ) -> None:
     """Reply to a write that has been applied, and then to the reads that were queued behind it."""
-    if conversation.state is _ENDED:
+    if connection.state is _ENDED:
         return
-    first = conversation.waiting.popleft()
-    assert first is proposal, f"{conversation!r} expected a reply to {first}, not to {proposal}"
+    first = connection.waiting.popleft()
+    assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
     now_ms = replica.now_ms
-    _record_write_stats(replica, conversation, zxid, now_ms, now_ms - proposal.started_ms)
-    conversation.send_frame(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
+    _record_write_stats(replica, connection, zxid, now_ms, now_ms - proposal.started_ms)
+    connection.send_frame(REPLY.pack(REPLY_BYTES + len(body), proposal.xid, zxid, code) + body)
     # Call this only if needed: it settles the tree, which would defeat `model.late_counts`.
-    if conversation.waiting and type(conversation.waiting[0]) is not Proposal:
-        serve_deferred(replica, conversation)
+    if connection.waiting and type(connection.waiting[0]) is not Proposal:
+        serve_deferred(replica, connection)
 
 
 def _record_write_stats(
-    replica: ReplicaState, conversation: ClientConnection, zxid: int, now_ms: int, latency_ms: int
+    replica: ReplicaState, connection: ClientConnection, zxid: int, now_ms: int, latency_ms: int
 ) -> None:
     """Update the statistics of the four-letter words for one completed write."""
-    conversation.last_zxid = zxid
-    conversation.last_response_ms = now_ms
-    conversation.last_latency_ms = latency_ms
-    conversation.latency_total_ms += latency_ms
-    if latency_ms > conversation.latency_max_ms:
-        conversation.latency_max_ms = latency_ms
+    connection.last_zxid = zxid
+    connection.last_response_ms = now_ms
+    connection.last_latency_ms = latency_ms
+    connection.latency_total_ms += latency_ms
+    if latency_ms > connection.latency_max_ms:
+        connection.latency_max_ms = latency_ms
     replica.figures.note_updates(1, latency_ms)
 
 
-def reply_to_sync(replica: ReplicaState, conversation: ClientConnection, sync: PendingSync) -> None:
+def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: PendingSync) -> None:
     """Reply to a sync that has nothing left to wait for."""
-    if conversation.state is _ENDED or sync.is_complete:
+    if connection.state is _ENDED or sync.is_complete:
         return
     sync.is_complete = True
-    first = conversation.waiting.popleft()
-    assert first is sync, f"{conversation!r} expected a reply to {first}, not to {sync}"
-    conversation.deferred_bytes -= len(sync.body)
-    serve_read(replica, conversation, sync.xid, Opcode.SYNC, Reader(sync.body))
-    serve_deferred(replica, conversation)
+    first = connection.waiting.popleft()
+    assert first is sync, f"{connection!r} expected a reply to {first}, not to {sync}"
+    connection.deferred_bytes -= len(sync.body)
+    serve_read(replica, connection, sync.xid, Opcode.SYNC, Reader(sync.body))
+    serve_deferred(replica, connection)
 
 
-def reply_to_syncs(replica: ReplicaState, conversation: ClientConnection) -> None:
+def reply_to_syncs(replica: ReplicaState, connection: ClientConnection) -> None:
     """Reply to all syncs at the head of the queue. They must have nothing left to wait for."""
-    while conversation.waiting and isinstance(conversation.waiting[0], PendingSync):
-        reply_to_sync(replica, conversation, conversation.waiting[0])
+    while connection.waiting and isinstance(connection.waiting[0], PendingSync):
+        reply_to_sync(replica, connection, connection.waiting[0])
 
 
-def defer(replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
+def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: bytes) -> None:
     """Queue a read behind this connection's outstanding writes. `requests.serve` inlines this for getData."""
     answer_bytes = 0
     if opcode in _LISTINGS:
         answer_bytes = _listing_bytes(replica, body[4:-1])
     elif opcode == _MULTI_READ:
         answer_bytes = _multi_read_bytes(replica, body)
-    elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(conversation.session_id)):
+    elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
         answer_bytes = len(owned) * (len(next(iter(owned))) + 4)
     answer_bytes += len(body)
-    conversation.deferred_bytes += answer_bytes
-    conversation.waiting.append(Deferred(xid, opcode, body, conversation.identities, answer_bytes))
+    connection.deferred_bytes += answer_bytes
+    connection.waiting.append(Deferred(xid, opcode, body, connection.identities, answer_bytes))
 
 
 def _listing_bytes(replica: ReplicaState, path: bytes) -> int:
@@ -157,30 +157,30 @@ def average_write_bytes(replica: ReplicaState) -> int:
     return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
 
 
-def serve_deferred(replica: ReplicaState, conversation: ClientConnection) -> None:
+def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
-    waiting, tree = conversation.waiting, replica.tree
+    waiting, tree = connection.waiting, replica.tree
     tree.flush_counts()
     while waiting and type(deferred := waiting[0]) is Deferred:
         waiting.popleft()
         xid, opcode, body, identities, answer_bytes = deferred
-        conversation.deferred_bytes -= answer_bytes
+        connection.deferred_bytes -= answer_bytes
         path = body[4:-1]
         record = tree.records.get(path) if opcode == _GET_DATA and body[:4] == pack_int32(len(path)) else None
         if record is not None and len(record) <= _COPIED_BYTES_MAX and path not in tree.special and not body[-1]:
             size = REPLY_BYTES + len(record)
-            if not conversation.out:
-                replica.ready[conversation] = None
-            conversation.out.append(REPLY.pack(size, xid, tree.zxid, 0) + record)
-            conversation.out_bytes += 4 + size
-            conversation.sent += 1
+            if not connection.out:
+                replica.ready[connection] = None
+            connection.out.append(REPLY.pack(size, xid, tree.zxid, 0) + record)
+            connection.out_bytes += 4 + size
+            connection.sent += 1
         else:
-            now, conversation.identities = conversation.identities, identities
-            serve_read(replica, conversation, xid, opcode, Reader(body))
-            conversation.identities = now
+            now, connection.identities = connection.identities, identities
+            serve_read(replica, connection, xid, opcode, Reader(body))
+            connection.identities = now
             if now is not identities and opcode in _SETTING_WATCHES:  # A later login has overtaken this request.
-                events.release_withheld(replica, conversation)
-        if waiting and conversation.out_bytes > conversation.unsent_bytes_max:
-            conversation.check_unsent_limit()
+                events.release_withheld(replica, connection)
+        if waiting and connection.out_bytes > connection.unsent_bytes_max:
+            connection.check_unsent_limit()
     if waiting and type(waiting[0]) is PendingHistoryRead:
         waiting[0].begin()

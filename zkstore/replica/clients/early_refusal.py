@@ -20,23 +20,23 @@ from zkstore.wire.records import CreateRequest, DeleteRequest, SetAclRequest, Se
 
 
 def reject_if_forbidden(
-    replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> bool:
     """Check the request whose body is data[start:stop]. If it fails, reply without a txn and return True."""
     try:
-        code = _error_code(replica, conversation, opcode, Reader(data, start, stop))
+        code = _error_code(replica, connection, opcode, Reader(data, start, stop))
     except (RequestError, TruncatedRecordError):
         return False
     if code:
-        conversation.reply(xid, 0, code, b"")
+        connection.reply(xid, 0, code, b"")
         replica.figures.operations[opcode] += 1
         if replica.audit is not None:
-            refused = Proposal(UNKNOWN_TXN, conversation, xid, opcode, 0, (), (code, b""), request=data[start:stop])
+            refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0, (), (code, b""), request=data[start:stop])
             replica.audit([refused])
     return code != 0
 
 
-def _error_code(replica: ReplicaState, conversation: ClientConnection, opcode: int, body: Reader) -> int:
+def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> int:
     """Return the error code, or 0. Raise RequestError or TruncatedRecordError if the leader has to decide."""
     requested_acl = None
     if opcode in (Opcode.CREATE, Opcode.CREATE2):
@@ -53,10 +53,10 @@ def _error_code(replica: ReplicaState, conversation: ClientConnection, opcode: i
         return 0
     if requested_acl is not None:
         try:
-            acls.fix_up(requested_acl, conversation.identities, schemes=replica.settings.acl_schemes)
+            acls.fix_up(requested_acl, connection.identities, schemes=replica.settings.acl_schemes)
         except InvalidAclError as error:
             return error.code
     tree = replica.tree
-    if path in tree.records and not replica.allows(tree.acl(path), permission, conversation.identities):
+    if path in tree.records and not replica.allows(tree.acl(path), permission, connection.identities):
         return NoAuthError.code
     return 0

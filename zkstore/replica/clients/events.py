@@ -28,9 +28,9 @@ _CONSUMED_WATCHES: Final = {
 _NO_ZXID: Final = -1
 
 
-def may_receive(replica: ReplicaState, conversation: ClientConnection, acl: tuple[Acl, ...]) -> bool:
+def may_receive(replica: ReplicaState, connection: ClientConnection, acl: tuple[Acl, ...]) -> bool:
     """Return whether the connection may receive events for a znode with this ACL."""
-    return replica.allows(acl, acls.READ, conversation.identities)
+    return replica.allows(acl, acls.READ, connection.identities)
 
 
 def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tuple[Acl, ...]) -> None:
@@ -41,36 +41,36 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
                 _withhold_one(watcher, (kind, path), event_type, acl)
 
 
-def send_missed(replica: ReplicaState, conversation: ClientConnection, event_type: EventType, path: bytes) -> None:
+def send_missed(replica: ReplicaState, connection: ClientConnection, event_type: EventType, path: bytes) -> None:
     """Send or withhold an event that happened while the client was disconnected.
 
     A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
     This reveals no more than `exists` does, because a path that never existed gets the same event.
     """
     acl = OPEN_ACL if event_type == EventType.NODE_DELETED else replica.tree.acl(path)
-    if may_receive(replica, conversation, acl):
-        conversation.send_event(event_frame(event_type, path, _NO_ZXID))
+    if may_receive(replica, connection, acl):
+        connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
         (kind,) = _CONSUMED_WATCHES[event_type]
-        _withhold_one(conversation, (kind, path), event_type, acl)
+        _withhold_one(connection, (kind, path), event_type, acl)
 
 
 def _withhold_one(
-    conversation: ClientConnection, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
+    connection: ClientConnection, key: tuple[WatchKind, bytes], event_type: EventType, acl: tuple[Acl, ...]
 ) -> None:
-    if conversation.state is ConnectionState.ENDED:
+    if connection.state is ConnectionState.ENDED:
         return  # It has just been closed to free memory for another connection.
-    drop_withheld(conversation, key)
-    conversation.withheld[key] = event_type, acl
-    conversation.withheld_bytes += (size := _memory_bytes(key[1], acl))
-    conversation.account_memory(size)
+    drop_withheld(connection, key)
+    connection.withheld[key] = event_type, acl
+    connection.withheld_bytes += (size := _memory_bytes(key[1], acl))
+    connection.account_memory(size)
 
 
-def drop_withheld(conversation: ClientConnection, key: tuple[WatchKind, bytes]) -> None:
+def drop_withheld(connection: ClientConnection, key: tuple[WatchKind, bytes]) -> None:
     """Drop a withheld event, if there is one."""
-    kept = conversation.withheld.pop(key, None)
+    kept = connection.withheld.pop(key, None)
     if kept is not None:
-        conversation.withheld_bytes -= _memory_bytes(key[1], kept[1])
+        connection.withheld_bytes -= _memory_bytes(key[1], kept[1])
 
 
 def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
@@ -78,19 +78,19 @@ def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
     return WATCH_BYTES + len(path) + acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl)
 
 
-def release_withheld(replica: ReplicaState, conversation: ClientConnection) -> None:
+def release_withheld(replica: ReplicaState, connection: ClientConnection) -> None:
     """Send the withheld events that the connection may receive now that it has a new identity."""
-    withheld = conversation.withheld
+    withheld = connection.withheld
     due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted event serves both a data watch and a child watch.
     for (kind, path), (event_type, acl) in list(withheld.items()):
-        if may_receive(replica, conversation, acl):
-            drop_withheld(conversation, (kind, path))
+        if may_receive(replica, connection, acl):
+            drop_withheld(connection, (kind, path))
             due[event_type, path] = None
     for event_type, path in due:
-        conversation.send_event(event_frame(event_type, path, _NO_ZXID))
+        connection.send_event(event_frame(event_type, path, _NO_ZXID))
 
 
-def withheld_watches(conversation: ClientConnection, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:
+def withheld_watches(connection: ClientConnection, path: bytes, kind: int) -> list[tuple[WatchKind, bytes]]:
     """Return the keys of `ClientConnection.withheld` that match a checkWatches or removeWatches of this kind."""
     meant = [(each, path) for each in (WatchKind.DATA, WatchKind.CHILDREN) if kind in (each, WatchKind.ANY)]
-    return [key for key in meant if key in conversation.withheld]
+    return [key for key in meant if key in connection.withheld]

@@ -25,40 +25,40 @@ OPCODE_LOW_BYTE_AT: Final = 11
 """The offset of the lowest byte of the first frame's opcode."""
 
 
-def receive_handshake(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+def receive_handshake(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Process a four-letter word or a ConnectRequest, and keep any further bytes in `inbox`. Raises ProtocolError."""
     if len(data) < 4:
-        conversation.inbox = data
+        connection.inbox = data
         return
     word = data[:4]
     if word in replica.words:
-        _count_packet(replica, conversation)
-        answer = replica.words[word](conversation, data[4:])
+        _count_packet(replica, connection)
+        answer = replica.words[word](connection, data[4:])
         if answer is None:
-            conversation.inbox = data  # stmk takes an argument, which has not arrived yet.
+            connection.inbox = data  # stmk takes an argument, which has not arrived yet.
             return
-        conversation.send_frame(answer)
-        conversation.end(None)
+        connection.send_frame(answer)
+        connection.end(None)
         return
     (length,) = INT32.unpack(word)
     if not 0 <= length <= _frame_limit(replica):
         raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
     if len(data) < 4 + length:
-        conversation.inbox = data
+        connection.inbox = data
         return
     request = ConnectRequest.decode(Reader(data, 4, 4 + length))
-    conversation.inbox = data[4 + length :]
-    _count_packet(replica, conversation)
-    conversation.wants_read_only_byte = request.read_only is not None
-    newcomers.connect(replica, conversation, request)
+    connection.inbox = data[4 + length :]
+    _count_packet(replica, connection)
+    connection.wants_read_only_byte = request.read_only is not None
+    newcomers.connect(replica, connection, request)
 
 
-def receive_login(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+def receive_login(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Process auth and sasl packets until the client is logged in, and keep any further bytes in `inbox`.
 
     Any other request closes the connection. Raises ProtocolError.
     """
-    if not replica.role.has_session(conversation.session_id):
+    if not replica.role.has_session(connection.session_id):
         return
     while len(data) >= INT32.size:
         (length,) = unpack_int32(data)
@@ -68,26 +68,24 @@ def receive_login(replica: ReplicaState, conversation: ClientConnection, data: b
         if len(data) < stop:
             break
         xid, opcode = _HEADER.unpack_from(data, 4)
-        _count_packet(replica, conversation)
-        conversation.last_opcode = opcode
+        _count_packet(replica, connection)
+        connection.last_opcode = opcode
         if opcode not in (Opcode.AUTH, Opcode.SASL):
-            conversation.reply(xid, 0, AuthRequiredError.code, b"")
-            conversation.end(
-                f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}"
-            )
+            connection.reply(xid, 0, AuthRequiredError.code, b"")
+            connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
             return
         body = Reader(data, 12, stop)
         if opcode == Opcode.AUTH:
-            authenticate(replica, conversation, xid, body)
+            authenticate(replica, connection, xid, body)
         else:
-            negotiate_sasl(replica, conversation, xid, body)
+            negotiate_sasl(replica, connection, xid, body)
         data = data[stop:]
-        if conversation.state != ConnectionState.AUTHENTICATING:
+        if connection.state != ConnectionState.AUTHENTICATING:
             return
-        if is_authenticated(replica, conversation):
-            conversation.state = ConnectionState.SERVING
+        if is_authenticated(replica, connection):
+            connection.state = ConnectionState.SERVING
             break
-    conversation.inbox = data
+    connection.inbox = data
 
 
 def has_only_logins(data: bytes) -> bool:
@@ -107,8 +105,8 @@ def _frame_limit(replica: ReplicaState) -> int:
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 
-def _count_packet(replica: ReplicaState, conversation: ClientConnection) -> None:
-    conversation.received += 1
+def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
+    connection.received += 1
     replica.figures.received += 1
     replica.figures.handshake_packets += 1
 

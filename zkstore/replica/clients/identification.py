@@ -60,32 +60,32 @@ def _check_limits(identities: Sequence[Identity]) -> Sequence[Identity]:
 # --- on a connection --------------------------------------------------------------------------------
 
 
-def authenticate(replica: ReplicaState, conversation: ClientConnection, xid: int, body: Reader) -> None:
+def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, body: Reader) -> None:
     """Process an auth packet. A failure closes the connection."""
     packet = AuthPacket.decode(body)
-    if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in conversation.identities):
+    if packet.scheme == "x509" and any(identity.scheme == "x509" for identity in connection.identities):
         # The certificate has already been verified, so the packet's contents are ignored.
-        conversation.reply(xid, 0, 0, b"")
+        connection.reply(xid, 0, 0, b"")
         return
     settings = replica.settings
     if packet.scheme == "ensemble" and "ensemble" in settings.acl_schemes:
-        _check_ensemble_name(replica, conversation, xid, packet.credential or b"")
+        _check_ensemble_name(replica, connection, xid, packet.credential or b"")
         return
     try:
-        proved = verify_credential(settings, packet.scheme or "", packet.credential, conversation.identities[0])
-        add_identities(replica, conversation, proved)
+        proved = verify_credential(settings, packet.scheme or "", packet.credential, connection.identities[0])
+        add_identities(replica, connection, proved)
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
-        conversation.reply(xid, 0, error.code, b"")
-        conversation.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
+        connection.reply(xid, 0, error.code, b"")
+        connection.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
-    conversation.reply(xid, 0, 0, b"")
+    connection.reply(xid, 0, 0, b"")
     events.release_withheld(
-        replica, conversation
+        replica, connection
     )  # This follows the reply, which some clients expect as the very next frame.
 
 
-def _check_ensemble_name(replica: ReplicaState, conversation: ClientConnection, xid: int, name: bytes) -> None:
+def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xid: int, name: bytes) -> None:
     """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
     names = replica.settings.ensemble_names
     is_compared = bool(name and names)
@@ -93,67 +93,67 @@ def _check_ensemble_name(replica: ReplicaState, conversation: ClientConnection, 
     replica.figures.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
     if is_wrong:
         # Close without a reply, which would stop the client from trying other servers.
-        conversation.end(f"the client expects an ensemble named {quoted(name)}")
+        connection.end(f"the client expects an ensemble named {quoted(name)}")
         return
-    conversation.reply(xid, 0, 0, b"")
+    connection.reply(xid, 0, 0, b"")
 
 
-def negotiate_sasl(replica: ReplicaState, conversation: ClientConnection, xid: int, body: Reader) -> None:
+def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int, body: Reader) -> None:
     """Process one step of a SASL exchange. A null token tells the client that it is not logged in."""
     token = SaslPacket.decode(body).token
     if token is None:
         raise ProtocolError("a sasl packet without a token")
     settings = replica.settings.sasl
     if settings is None:  # The connection continues without a SASL identity.
-        if conversation.sasl is not None:  # kazoo would respond to each null token with another request, forever.
+        if connection.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
-        conversation.sasl = DigestMd5Login({}, replica.make_nonce())
-        conversation.reply(xid, 0, 0, SaslPacket(None).encode())
+        connection.sasl = DigestMd5Login({}, replica.make_nonce())
+        connection.reply(xid, 0, 0, SaslPacket(None).encode())
         return
     try:
-        if conversation.sasl is None:
-            conversation.sasl = settings.begin(token, replica.make_nonce())
-        login = conversation.sasl
+        if connection.sasl is None:
+            connection.sasl = settings.begin(token, replica.make_nonce())
+        login = connection.sasl
         answer = login.step(token)
         if login.user is not None:
-            add_identities(replica, conversation, acls.sasl_identities(login.user, settings.super_users))
+            add_identities(replica, connection, acls.sasl_identities(login.user, settings.super_users))
     except AuthFailedError as error:
         replica.figures.auth_failures += 1
-        conversation.sasl = None
+        connection.sasl = None
         is_required = "sasl" in replica.settings.required_schemes
         if settings.admits_failed and not is_required:
-            conversation.reply(xid, 0, 0, SaslPacket(None).encode())
+            connection.reply(xid, 0, 0, SaslPacket(None).encode())
             return
         code = AuthRequiredError.code if is_required else error.code
-        conversation.reply(xid, 0, code, SaslPacket(None).encode())
-        conversation.end(f"authentication by sasl {_outcome(error)}")
+        connection.reply(xid, 0, code, SaslPacket(None).encode())
+        connection.end(f"authentication by sasl {_outcome(error)}")
         return
-    conversation.reply(xid, 0, 0, SaslPacket(answer).encode())
+    connection.reply(xid, 0, 0, SaslPacket(answer).encode())
     if login.user is not None:
-        events.release_withheld(replica, conversation)
+        events.release_withheld(replica, connection)
 
 
-def authenticate_certificate(replica: ReplicaState, conversation: ClientConnection, certificate: bytes) -> None:
+def authenticate_certificate(replica: ReplicaState, connection: ClientConnection, certificate: bytes) -> None:
     """Add the identities of a trusted client certificate (DER). Raise ProtocolError if it is unusable."""
     try:
-        add_identities(replica, conversation, verify_certificate(replica.settings, certificate))
+        add_identities(replica, connection, verify_certificate(replica.settings, certificate))
     except IdentityLimitError as error:
         raise ProtocolError(f"the certificate's subject is refused: {error.reason}") from None
 
 
-def add_identities(replica: ReplicaState, conversation: ClientConnection, proved: Iterable[Identity]) -> None:
+def add_identities(replica: ReplicaState, connection: ClientConnection, proved: Iterable[Identity]) -> None:
     """Add verified identities to the connection. Raise IdentityLimitError, and add none, if they exceed a limit."""
-    conversation.identities = tuple(_check_limits(list(dict.fromkeys([*conversation.identities, *proved]))))
-    conversation.identities_bytes = identities_bytes(conversation.identities)
-    replica.role.on_identified(conversation)
-    replica.mirrors.on_identified(conversation)
-    replica.memory.update(conversation)
+    connection.identities = tuple(_check_limits(list(dict.fromkeys([*connection.identities, *proved]))))
+    connection.identities_bytes = identities_bytes(connection.identities)
+    replica.role.on_identified(connection)
+    replica.mirrors.on_identified(connection)
+    replica.memory.update(connection)
 
 
 def _outcome(error: AuthFailedError) -> str:
     return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
 
 
-def is_authenticated(replica: ReplicaState, conversation: ClientConnection) -> bool:
+def is_authenticated(replica: ReplicaState, connection: ClientConnection) -> bool:
     """Return whether the client satisfies the server's authentication requirement, if there is one."""
-    return conversation.is_preauthenticated or replica.settings.is_authenticated(conversation.identities)
+    return connection.is_preauthenticated or replica.settings.is_authenticated(connection.identities)

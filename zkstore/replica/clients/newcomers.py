@@ -44,29 +44,29 @@ def set_switching(replica: ReplicaState, is_parting: bool) -> None:
 def _release_held(replica: ReplicaState) -> None:
     """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
     held, replica.held_for_switch = replica.held_for_switch or {}, None
-    for conversation, request in held.items():
-        if conversation in replica.pending_connections:
-            connect(replica, conversation, request)
+    for connection, request in held.items():
+        if connection in replica.pending_connections:
+            connect(replica, connection, request)
 
 
-def connect(replica: ReplicaState, conversation: ClientConnection, request: ConnectRequest) -> None:
+def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
     if should_hold(replica):
-        conversation.state = ConnectionState.CONNECTING
+        connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
-            replica.held_for_switch[conversation] = request
+            replica.held_for_switch[connection] = request
     else:
-        connecting.connect(replica, conversation, request)
-    if conversation.state == ConnectionState.CONNECTING:
-        replica.pending_connections[conversation] = request
+        connecting.connect(replica, connection, request)
+    if connection.state == ConnectionState.CONNECTING:
+        replica.pending_connections[connection] = request
 
 
 def retry_all(replica: ReplicaState) -> None:
     """Retry the ConnectRequests of all pending clients, now that there is a leader."""
     replica.held_for_switch = None
     requests, replica.pending_connections = replica.pending_connections, {}
-    for conversation, request in requests.items():
-        connect(replica, conversation, request)
+    for connection, request in requests.items():
+        connect(replica, connection, request)
 
 
 def release_overdue(replica: ReplicaState) -> None:
@@ -75,5 +75,5 @@ def release_overdue(replica: ReplicaState) -> None:
         _release_held(replica)
         replica.held_for_switch = {}
     if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
-        for conversation in list(replica.pending_connections):
-            replica.role.open_session(conversation, 0)
+        for connection in list(replica.pending_connections):
+            replica.role.open_session(connection, 0)

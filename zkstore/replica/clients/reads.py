@@ -50,7 +50,7 @@ from zkstore.wire.records import (
 from zkstore.wire.responses import ClientInfo, WhoAmIResponse
 
 
-def exists(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve exists. A watch is set even if the znode does not exist."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
@@ -58,10 +58,10 @@ def exists(replica: ReplicaState, conversation: ClientConnection, body: Reader) 
         raise BadArgumentsError(path)
     record = replica.tree.records.get(path)
     if record is not None:
-        _check_read_acl(replica, conversation, path)
+        _check_read_acl(replica, connection, path)
     if watch:
-        _reserve_watch(conversation, path)
-        replica.watches.watch_data(path, conversation)
+        _reserve_watch(connection, path)
+        replica.watches.watch_data(path, connection)
     if record is None:
         if path == PROBE:
             return bytes(STAT_BYTES)
@@ -69,62 +69,62 @@ def exists(replica: ReplicaState, conversation: ClientConnection, body: Reader) 
     return stat_bytes_of(record)
 
 
-def get_data(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getData. The record already starts with the encoded response."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    record = _readable_record(replica, conversation, path)
+    record = _readable_record(replica, connection, path)
     if watch:
-        _reserve_watch(conversation, path)
-        replica.watches.watch_data(path, conversation)
+        _reserve_watch(connection, path)
+        replica.watches.watch_data(path, connection)
     return record[: image_end(record)]
 
 
-def get_children(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def get_children(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getChildren. The names are in order of creation."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    _readable_record(replica, conversation, path)
-    return _children(replica, conversation, path, watch=watch)
+    _readable_record(replica, connection, path)
+    return _children(replica, connection, path, watch=watch)
 
 
-def get_children2(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> tuple[bytes, bytes]:
+def get_children2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> tuple[bytes, bytes]:
     """Serve getChildren2, which returns the names and the Stat."""
     path, watch = PathWatchRequest.decode(body)
     path = _path(path)
-    record = _readable_record(replica, conversation, path)
-    return _children(replica, conversation, path, watch=watch), stat_bytes_of(record)
+    record = _readable_record(replica, connection, path)
+    return _children(replica, connection, path, watch=watch), stat_bytes_of(record)
 
 
-def get_acl(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getACL. Without the ADMIN permission, the client sees digests with their secret part redacted."""
     path = _path(PathRequest.decode(body).path)
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
     acl = replica.tree.acl(path)
-    if not replica.allows(acl, acls.READ | acls.ADMIN, conversation.identities):
+    if not replica.allows(acl, acls.READ | acls.ADMIN, connection.identities):
         raise NoAuthError(path)
-    if not replica.allows(acl, acls.ADMIN, conversation.identities):
+    if not replica.allows(acl, acls.ADMIN, connection.identities):
         acl = acls.redact(acl)
     answer = jute.acl(acl) + stat_bytes_of(record)
     _check_reply_size(replica, path, len(answer))
     return answer
 
 
-def sync(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve sync, which echoes its path without checking it."""
     if replica.role.is_read_only:
         raise NotReadOnlyError
     return jute.buffer(PathRequest.decode(body).path)
 
 
-def get_all_children_number(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def get_all_children_number(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getAllChildrenNumber. It counts the descendants that this client could find with getChildren."""
     path = _path(PathRequest.decode(body).path)
-    _readable_record(replica, conversation, path)
+    _readable_record(replica, connection, path)
     children, special = replica.tree.children, replica.tree.special
-    may_read = cache(partial(replica.allows, permission=acls.READ, identities=conversation.identities))
+    may_read = cache(partial(replica.allows, permission=acls.READ, identities=connection.identities))
 
     def is_open(parent: bytes) -> bool:
         return parent not in special or may_read(special[parent].acl)
@@ -139,37 +139,37 @@ def get_all_children_number(replica: ReplicaState, conversation: ClientConnectio
     return pack_int32(count)
 
 
-def get_ephemerals(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
-    owned = replica.tree.ephemerals.get(conversation.session_id, ())
+    owned = replica.tree.ephemerals.get(connection.session_id, ())
     found = owned if prefix.strip() in (b"", b"/") else [path for path in owned if path.startswith(prefix)]
-    return listings.encode(found, 0, partial(_reserve_reply, replica, conversation, prefix))
+    return listings.encode(found, 0, partial(_reserve_reply, replica, connection, prefix))
 
 
-def who_am_i(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve whoAmI: list the identities of this connection."""
-    infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in conversation.identities]
+    infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in connection.identities]
     return WhoAmIResponse(tuple(infos)).encode()
 
 
-def multi_read(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve multiRead. Each operation succeeds or fails independently, and watch flags are ignored."""
     results = io.BytesIO()
     size = granted = 0
     for opcode, request in MultiRequest.decode(body, Opcode.MULTI_READ).ops:
         try:
             path = _path(request.path)
-            record = _readable_record(replica, conversation, path)
+            record = _readable_record(replica, connection, path)
         except RequestError as error:
             results.write(encode_error(error.code))
             continue
-        answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, conversation, path)
+        answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, connection, path)
         size += len(answer)
         _check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
             granted = size + size // 8  # The buffer over-allocates as it grows.
-            _reserve_memory(conversation, granted, is_lasting=False)
+            _reserve_memory(connection, granted, is_lasting=False)
         results.write(encode_result(opcode, b""))
         results.write(answer)
     results.write(TERMINATOR)
@@ -179,28 +179,28 @@ def multi_read(replica: ReplicaState, conversation: ClientConnection, body: Read
 # --- watches --------------------------------------------------------------------------------------
 
 
-def set_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def set_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches: restore a reconnected client's watches, and send the missed events that it may see."""
     request = SetWatches.decode(body)
-    _reserve_watches(conversation, request[1:])
-    _set_watches(replica, conversation, request)
+    _reserve_watches(connection, request[1:])
+    _set_watches(replica, connection, request)
     return b""
 
 
-def set_watches2(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def set_watches2(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve setWatches2, which also restores persistent watches. These get no missed events."""
     request = SetWatches2.decode(body)
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
-    _reserve_watches(conversation, (*request[1:], request.persistent, request.persistent_recursive))
+    _reserve_watches(connection, (*request[1:], request.persistent, request.persistent_recursive))
     for path in request.persistent:
-        replica.watches.add_persistent(path, conversation, recursive=False)
+        replica.watches.add_persistent(path, connection, recursive=False)
     for path in request.persistent_recursive:
-        replica.watches.add_persistent(path, conversation, recursive=True)
-    _set_watches(replica, conversation, SetWatches(*request[:4]))
+        replica.watches.add_persistent(path, connection, recursive=True)
+    _set_watches(replica, connection, SetWatches(*request[:4]))
     return b""
 
 
-def _set_watches(replica: ReplicaState, conversation: ClientConnection, request: SetWatches) -> None:
+def _set_watches(replica: ReplicaState, connection: ClientConnection, request: SetWatches) -> None:
     tree, watches, seen_zxid = replica.tree, replica.watches, request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
@@ -212,53 +212,53 @@ def _set_watches(replica: ReplicaState, conversation: ClientConnection, request:
         elif tree.stat(path).mzxid > seen_zxid:
             missed.append((EventType.NODE_DATA_CHANGED, path))
         else:
-            watches.watch_data(path, conversation)
+            watches.watch_data(path, connection)
     for path in map(_path, request.exist):
         if path in tree.records:
             missed.append((EventType.NODE_CREATED, path))
         else:
-            watches.watch_data(path, conversation)
+            watches.watch_data(path, connection)
     for path in map(_path, request.child):
         if path not in tree.records:
             missed.append((EventType.NODE_DELETED, path))
         elif tree.stat(path).pzxid > seen_zxid:
             missed.append((EventType.NODE_CHILDREN_CHANGED, path))
         else:
-            watches.watch_children(path, conversation)
+            watches.watch_children(path, connection)
     # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
-        events.send_missed(replica, conversation, event_type, path)
+        events.send_missed(replica, connection, event_type, path)
 
 
-def add_watch(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def add_watch(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve addWatch. The path is not checked, and the response is an error code of 0."""
     request = AddWatchRequest.decode(body)
     path = _path(request.path)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
         raise MarshallingError(path)
-    _reserve_memory(conversation, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
-    replica.watches.add_persistent(path, conversation, recursive=request.mode == AddWatchMode.PERSISTENT_RECURSIVE)
+    _reserve_memory(connection, 2 * (WATCH_BYTES + len(path)), is_lasting=True)
+    replica.watches.add_persistent(path, connection, recursive=request.mode == AddWatchMode.PERSISTENT_RECURSIVE)
     return pack_int32(0)
 
 
-def check_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def check_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve checkWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watch_path(request.path)
-    is_watched = replica.watches.has(path, conversation, request.type)
-    if not is_watched and not events.withheld_watches(conversation, path, request.type):
+    is_watched = replica.watches.has(path, connection, request.type)
+    if not is_watched and not events.withheld_watches(connection, path, request.type):
         raise NoWatcherError(path)
     return b""
 
 
-def remove_watches(replica: ReplicaState, conversation: ClientConnection, body: Reader) -> bytes:
+def remove_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve removeWatches. Raise NoWatcherError if there is no such watch."""
     request = RemoveWatchesRequest.decode(body)
     path = _watch_path(request.path)
-    was_watched = replica.watches.remove(path, conversation, request.type)
-    withheld = events.withheld_watches(conversation, path, request.type)
+    was_watched = replica.watches.remove(path, connection, request.type)
+    withheld = events.withheld_watches(connection, path, request.type)
     for key in withheld:
-        events.drop_withheld(conversation, key)
+        events.drop_withheld(connection, key)
     if not was_watched and not withheld:
         raise NoWatcherError(path)
     return b""
@@ -279,55 +279,55 @@ def _watch_path(path: bytes | None) -> bytes:
     return b"" if path is None else _path(path)
 
 
-def _readable_record(replica: ReplicaState, conversation: ClientConnection, path: bytes) -> bytes:
+def _readable_record(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes:
     record = replica.tree.records.get(path)
     if record is None:
         raise NoNodeError(path)
-    _check_read_acl(replica, conversation, path)
+    _check_read_acl(replica, connection, path)
     return record
 
 
-def _check_read_acl(replica: ReplicaState, conversation: ClientConnection, path: bytes) -> None:
+def _check_read_acl(replica: ReplicaState, connection: ClientConnection, path: bytes) -> None:
     extras = replica.tree.special.get(path)
-    if extras is not None and not replica.allows(extras.acl, acls.READ, conversation.identities):
+    if extras is not None and not replica.allows(extras.acl, acls.READ, connection.identities):
         raise NoAuthError(path)
 
 
-def _children(replica: ReplicaState, conversation: ClientConnection, parent: bytes, *, watch: bool = False) -> bytes:
+def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes, *, watch: bool = False) -> bytes:
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
-        _reserve_watch(conversation, parent)
-    answer = replica.children_cache.get(parent, partial(_reserve_reply, replica, conversation, parent))
+        _reserve_watch(connection, parent)
+    answer = replica.children_cache.get(parent, partial(_reserve_reply, replica, connection, parent))
     _check_reply_size(replica, parent, len(answer))
     if watch:
-        replica.watches.watch_children(parent, conversation)
+        replica.watches.watch_children(parent, connection)
     return answer
 
 
-def _reserve_watch(conversation: ClientConnection, path: bytes) -> None:
-    if not conversation.try_reserve(WATCH_BYTES + len(path)):
+def _reserve_watch(connection: ClientConnection, path: bytes) -> None:
+    if not connection.try_reserve(WATCH_BYTES + len(path)):
         raise SystemFailureError(path)
 
 
-def _reserve_watches(conversation: ClientConnection, lists: Iterable[Sequence[bytes]]) -> None:
+def _reserve_watches(connection: ClientConnection, lists: Iterable[Sequence[bytes]]) -> None:
     """Reserve memory for restored watches, or close the connection.
 
     An error reply would not do: clients ignore errors of setWatches, and would wait for events forever.
     """
     size = sum(WATCH_BYTES * len(each) + sum(map(len, filter(None, each))) for each in lists)
-    if not conversation.try_reserve(size):
-        conversation.end("the server has no memory to restore the client's watches")
+    if not connection.try_reserve(size):
+        connection.end("the server has no memory to restore the client's watches")
         raise SystemFailureError
 
 
-def _reserve_reply(replica: ReplicaState, conversation: ClientConnection, path: bytes, size: int) -> None:
+def _reserve_reply(replica: ReplicaState, connection: ClientConnection, path: bytes, size: int) -> None:
     """Check the size limit, and reserve memory, before a long reply is built."""
     _check_reply_size(replica, path, size)
-    _reserve_memory(conversation, size, is_lasting=False)
+    _reserve_memory(connection, size, is_lasting=False)
 
 
-def _reserve_memory(conversation: ClientConnection, size: int, *, is_lasting: bool) -> None:
-    if not conversation.try_reserve(size, is_lasting=is_lasting):
+def _reserve_memory(connection: ClientConnection, size: int, *, is_lasting: bool) -> None:
+    if not connection.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 
 
@@ -354,5 +354,5 @@ READS: Final[dict[int, Callable[[ReplicaState, ClientConnection, Reader], bytes 
     Opcode.ADD_WATCH: add_watch,
     Opcode.CHECK_WATCHES: check_watches,
     Opcode.REMOVE_WATCHES: remove_watches,
-    MIRROR: lambda replica, conversation, body: b"",  # `mirrors` has already executed the request.
+    MIRROR: lambda replica, connection, body: b"",  # `mirrors` has already executed the request.
 }

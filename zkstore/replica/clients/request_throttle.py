@@ -69,12 +69,12 @@ class RequestThrottle:
         """Whether a new request may be executed immediately."""
         return self.queue.is_open(self._replica.role.outstanding_count)
 
-    def enqueue(self, conversation: ClientConnection) -> None:
+    def enqueue(self, connection: ClientConnection) -> None:
         """Queue one request of this connection."""
         self._replica.figures.requests_queued += 1
-        self.queue.enqueue(conversation, self._replica.now_ms)
+        self.queue.enqueue(connection, self._replica.now_ms)
 
-    def serve(self, replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+    def serve(self, replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
         """Wrap `requests.serve`, and queue the requests that may not be executed yet."""
         at = 0
         while len(data) - at >= _HEAD.size:
@@ -82,65 +82,65 @@ class RequestThrottle:
             stop = at + 4 + length
             if stop > len(data) or not 8 <= length <= replica.frame_bytes_max:
                 break
-            if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not conversation.throttled):
-                requests.serve(replica, conversation, data[at:stop])
-            elif replica.role.touch(conversation.session_id):
-                conversation.throttled.append(data[at:stop])
-                conversation.throttled_bytes += stop - at
-                self.enqueue(conversation)
+            if opcode == Opcode.PING or self.is_open or (opcode in LOGIN_OPCODES and not connection.throttled):
+                requests.serve(replica, connection, data[at:stop])
+            elif replica.role.touch(connection.session_id):
+                connection.throttled.append(data[at:stop])
+                connection.throttled_bytes += stop - at
+                self.enqueue(connection)
             at = stop
-            if conversation.state != ConnectionState.SERVING:
+            if connection.state != ConnectionState.SERVING:
                 return
-            if requests.is_blocked(replica, conversation):
-                conversation.paused = True
-                conversation.inbox = data[at:]
+            if requests.is_blocked(replica, connection):
+                connection.paused = True
+                connection.inbox = data[at:]
                 return
         # The rest is a partial frame, or an invalid one that closes the connection.
-        requests.serve(replica, conversation, data[at:])
+        requests.serve(replica, connection, data[at:])
 
     def advance(self) -> None:
         """Admit queued requests, as far as the limit now allows."""
         replica = self._replica
         while turn := self.queue.pop_next(replica.role.outstanding_count, replica.now_ms):
-            conversation, waited_ms = turn
-            if conversation.throttled:  # This is empty if the connection has ended in the meantime.
-                self._admit(conversation, waited_ms)
-                replica.ready[conversation] = None  # The network layer then checks whether to resume reading.
+            connection, waited_ms = turn
+            if connection.throttled:  # This is empty if the connection has ended in the meantime.
+                self._admit(connection, waited_ms)
+                replica.ready[connection] = None  # The network layer then checks whether to resume reading.
 
-    def _admit(self, conversation: ClientConnection, waited_ms: int) -> None:
+    def _admit(self, connection: ClientConnection, waited_ms: int) -> None:
         """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
         replica, request_limits = self._replica, self.queue.limits
         replica.figures.throttle_wait_ms.add(waited_ms)
-        frame = conversation.throttled.pop(0)
-        conversation.throttled_bytes -= len(frame)
-        if conversation.state != ConnectionState.SERVING:
+        frame = connection.throttled.pop(0)
+        connection.throttled_bytes -= len(frame)
+        if connection.state != ConnectionState.SERVING:
             return
-        if history_request.is_in_flight(conversation):
+        if history_request.is_in_flight(connection):
             # Put the queued requests back, to be read again in order after the history request.
-            conversation.inbox = b"".join((frame, *conversation.throttled, conversation.inbox))
-            conversation.throttled.clear()
-            conversation.throttled_bytes = 0
+            connection.inbox = b"".join((frame, *connection.throttled, connection.inbox))
+            connection.throttled.clear()
+            connection.throttled_bytes = 0
             return
         _, xid, opcode = _HEAD.unpack_from(frame)
-        if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > conversation.timeout_ms:
+        if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > connection.timeout_ms:
             replica.figures.requests_dropped += 1
-            conversation.end(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
+            connection.end(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
         elif opcode not in _NEVER_REFUSED and 0 < request_limits.wait_ms_max < waited_ms:
             replica.figures.requests_throttled += 1
-            self._refuse(conversation, xid)
+            self._refuse(connection, xid)
         else:
-            rest = conversation.inbox
+            rest = connection.inbox
             try:
-                requests.serve(replica, conversation, frame)
+                requests.serve(replica, connection, frame)
             except ProtocolError as error:
-                conversation.end(str(error))
-            if conversation.state == ConnectionState.SERVING:
-                conversation.inbox = rest
-                conversation.paused = conversation.paused or bool(rest)
+                connection.end(str(error))
+            if connection.state == ConnectionState.SERVING:
+                connection.inbox = rest
+                connection.paused = connection.paused or bool(rest)
 
-    def _refuse(self, conversation: ClientConnection, xid: int) -> None:
+    def _refuse(self, connection: ClientConnection, xid: int) -> None:
         """Reply with ThrottledOpError, after the replies to this connection's earlier requests."""
-        if conversation.waiting:
-            conversation.waiting.append(Deferred(xid, THROTTLED, b"", conversation.identities))
+        if connection.waiting:
+            connection.waiting.append(Deferred(xid, THROTTLED, b"", connection.identities))
         else:
-            serve_read(self._replica, conversation, xid, THROTTLED, Reader(b""))
+            serve_read(self._replica, connection, xid, THROTTLED, Reader(b""))

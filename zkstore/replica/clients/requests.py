@@ -67,74 +67,74 @@ Serve = Callable[[ReplicaState, ClientConnection, bytes], None]
 """The type of `serve`, and of the request throttle that can wrap it."""
 
 
-def is_blocked(replica: ReplicaState, conversation: ClientConnection) -> bool:
+def is_blocked(replica: ReplicaState, connection: ClientConnection) -> bool:
     """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
-    waiting = conversation.waiting
-    conversation.account_memory()  # The hot loops queue requests and replies without accounting for them, so catch up here.
+    waiting = connection.waiting
+    connection.account_memory()  # The hot loops queue requests and replies without accounting for them, so catch up here.
     return (
-        conversation.out_bytes > SOFT_UNSENT_BYTES
-        or conversation in replica.stalled
-        or (conversation.state is _ENDED and conversation in replica.ready)
-        or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
+        connection.out_bytes > SOFT_UNSENT_BYTES
+        or connection in replica.stalled
+        or (connection.state is _ENDED and connection in replica.ready)
+        or connection.deferred_bytes > limits.DEFERRED_BYTES_MAX
         or len(waiting) >= limits.WAITING_REQUESTS_MAX
-        or len(waiting) * conversation.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
+        or len(waiting) * connection.identities_bytes > limits.WAITING_IDENTITIES_BYTES_MAX
         or bool(waiting and (type(waiting[-1]) is PendingHistoryRead or replica.role.is_overloaded))
-        or (conversation.state is _CONNECTING and len(conversation.inbox) > limits.RECEIVE_BYTES)
-        or conversation.throttled_bytes > _THROTTLED_BYTES_MAX
-        or len(conversation.throttled) >= limits.WAITING_REQUESTS_MAX
+        or (connection.state is _CONNECTING and len(connection.inbox) > limits.RECEIVE_BYTES)
+        or connection.throttled_bytes > _THROTTLED_BYTES_MAX
+        or len(connection.throttled) >= limits.WAITING_REQUESTS_MAX
     )
 
 
-def receive(replica: ReplicaState, conversation: ClientConnection, data: bytes, serve: Serve) -> None:
+def receive(replica: ReplicaState, connection: ClientConnection, data: bytes, serve: Serve) -> None:
     """Dispatch a client's bytes according to the connection's state. See `Replica.receive`."""
-    if conversation.inbox:
-        if conversation.long_request is not None:
-            replica.role.touch(conversation.session_id)
-            pieces = conversation.long_request.feed(data)
+    if connection.inbox:
+        if connection.long_request is not None:
+            replica.role.touch(connection.session_id)
+            pieces = connection.long_request.feed(data)
             if not pieces:
                 return
-            conversation.drop_long_request()
-            data = b"".join((conversation.inbox, *pieces))
+            connection.drop_long_request()
+            data = b"".join((connection.inbox, *pieces))
         else:
-            data = conversation.inbox + data
-        conversation.inbox = b""
+            data = connection.inbox + data
+        connection.inbox = b""
     try:
-        while conversation.state is not _SERVING:
-            before = conversation.state
+        while connection.state is not _SERVING:
+            before = connection.state
             if before is _HANDSHAKE:
-                greeting.receive_handshake(replica, conversation, data)
+                greeting.receive_handshake(replica, connection, data)
             elif before is _AUTHENTICATING:
-                greeting.receive_login(replica, conversation, data)
+                greeting.receive_login(replica, connection, data)
             elif before is _CONNECTING:
-                conversation.inbox = data
-            if conversation.state is before:
-                conversation.account_memory()
+                connection.inbox = data
+            if connection.state is before:
+                connection.account_memory()
                 return
-            replica.just_connected.pop(conversation, None)
-            data, conversation.inbox = conversation.inbox, b""
-        serve(replica, conversation, data)
+            replica.just_connected.pop(connection, None)
+            data, connection.inbox = connection.inbox, b""
+        serve(replica, connection, data)
     except ProtocolError as error:
-        conversation.end(str(error))
+        connection.end(str(error))
 
 
-def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) -> None:
+def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Serve the requests of a client that has a session. Raises ProtocolError.
 
     This is the hot loop of the read path. A plain getData costs one `unpack` (frame length, xid, opcode and path
     length), one dict lookup and one `pack`. Anything added here measurably lowers throughput.
     """
     role = replica.role
-    waiting = conversation.waiting
+    waiting = connection.waiting
     if waiting and type(waiting[-1]) is PendingHistoryRead:
-        conversation.inbox, conversation.paused = data, True
-        conversation.account_memory()
+        connection.inbox, connection.paused = data, True
+        connection.account_memory()
         return
     if len(data) > OPCODE_LOW_BYTE_AT and data[OPCODE_LOW_BYTE_AT] in LOGIN_OPCODES and greeting.has_only_logins(data):
-        if not role.has_session(conversation.session_id):
+        if not role.has_session(connection.session_id):
             return
-    elif not role.touch(conversation.session_id):
+    elif not role.touch(connection.session_id):
         return  # The session is closing, so further requests are dropped without a reply.
-    tree, out, frame_max = replica.tree, conversation.out, replica.frame_bytes_max
+    tree, out, frame_max = replica.tree, connection.out, replica.frame_bytes_max
     records, special, zxid = tree.records, tree.special, tree.zxid
     refuses_early = replica.settings.eager_acl_check
     offset, end = 0, len(data)
@@ -142,7 +142,7 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
     xid = opcode = -1
     count = sets = 0
     frame_error = None
-    conversation.paused = False
+    connection.paused = False
     while offset < end:
         if offset <= last_head:
             length, xid_, opcode_, path_length = _unpack_head(data, offset)
@@ -157,7 +157,7 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
         stop = offset + 4 + length
         if stop > end:
             if length > limits.FRAME_BYTES_MAX:
-                conversation.long_request = replica.long_requests.begin(length, stop - end)
+                connection.long_request = replica.long_requests.begin(length, stop - end)
             break
         if path_length < 0:
             xid_, opcode_ = _HEADER.unpack_from(data, offset + 4)
@@ -169,22 +169,22 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
             if (
                 record is not None
                 and path not in special
-                and (not data[stop - 1] or conversation.try_reserve(WATCH_BYTES + path_length))
+                and (not data[stop - 1] or connection.try_reserve(WATCH_BYTES + path_length))
             ):
                 size = len(record)
                 out.append(_pack_reply(size + 16, xid, zxid, 0))
                 out.append(record)
-                conversation.out_bytes += size + 20
-                conversation.sent += 1
+                connection.out_bytes += size + 20
+                connection.sent += 1
                 if data[stop - 1]:
-                    replica.watches.watch_data(path, conversation)
+                    replica.watches.watch_data(path, connection)
                 offset = stop
-                if conversation.out_bytes > SOFT_UNSENT_BYTES:
-                    conversation.paused = True
+                if connection.out_bytes > SOFT_UNSENT_BYTES:
+                    connection.paused = True
                     break
                 continue
         if replica.outstanding_bytes > replica.outstanding_bytes_max and _stall_if_overloaded(
-            replica, conversation, opcode, length
+            replica, connection, opcode, length
         ):
             count -= 1
             break
@@ -192,21 +192,21 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
         if (
             refuses_early
             and not waiting
-            and early_refusal.reject_if_forbidden(replica, conversation, xid, opcode, data, start, stop)
+            and early_refusal.reject_if_forbidden(replica, connection, xid, opcode, data, start, stop)
         ):
             continue
         if opcode in _FAST_PATH_WRITES:
             if opcode == _SET_DATA:
                 sets += 1
-                waiting.append(role.propose_set(conversation, xid, data, start, stop, path_length))
+                waiting.append(role.propose_set(connection, xid, data, start, stop, path_length))
             else:
                 replica.figures.operations[opcode] += 1
-                waiting.append(role.propose_create(conversation, xid, opcode, data, start, stop, path_length))
+                waiting.append(role.propose_create(connection, xid, opcode, data, start, stop, path_length))
             if (
                 count > 1
                 and len(waiting) % BACKPRESSURE_INTERVAL
                 and length <= LARGE_BYTES
-                and conversation.state is _SERVING
+                and connection.state is _SERVING
             ):
                 continue  # A write adds no reply and no queued read, so the previous request's check still holds.
         elif opcode == _GET_DATA and waiting:  # Like a getData that is served at once, this is not counted by opcode.
@@ -215,97 +215,97 @@ def serve(replica: ReplicaState, conversation: ClientConnection, data: bytes) ->
             if replica.outstanding_bytes > HEAVY_WRITES_BYTES:
                 size = max(size, average_write_bytes(replica))
             size += length if length > LARGE_BYTES else 0
-            conversation.deferred_bytes += size
-            waiting.append(_make_deferred((xid, opcode, data[start:stop], conversation.identities, size)))
+            connection.deferred_bytes += size
+            waiting.append(_make_deferred((xid, opcode, data[start:stop], connection.identities, size)))
         else:
-            _execute(replica, conversation, xid, opcode, data, start, stop)
-            if conversation.paused:
+            _execute(replica, connection, xid, opcode, data, start, stop)
+            if connection.paused:
                 break
-        if conversation.state is not _SERVING:
+        if connection.state is not _SERVING:
             break
-        if conversation.out_bytes > SOFT_UNSENT_BYTES or (
+        if connection.out_bytes > SOFT_UNSENT_BYTES or (
             (queued := len(waiting)) > 1
             and (
                 not queued % BACKPRESSURE_INTERVAL
                 or length > LARGE_BYTES
-                or conversation.deferred_bytes > limits.DEFERRED_BYTES_MAX
+                or connection.deferred_bytes > limits.DEFERRED_BYTES_MAX
             )
-            and is_blocked(replica, conversation)
+            and is_blocked(replica, connection)
         ):
-            conversation.paused = True
+            connection.paused = True
             break
-    conversation.inbox = data[offset:] if conversation.state is _SERVING else b""
+    connection.inbox = data[offset:] if connection.state is _SERVING else b""
     if offset < end:
-        conversation.account_memory()
+        connection.account_memory()
     if count:
-        conversation.received += count
+        connection.received += count
         replica.figures.received += count
         if sets:
             replica.figures.operations[_SET_DATA] += sets
-        conversation.last_opcode = opcode
+        connection.last_opcode = opcode
         if xid >= 0:
-            conversation.last_xid = xid
+            connection.last_xid = xid
         if not waiting:
-            conversation.last_zxid, conversation.last_response_ms = zxid, replica.now_ms
-            conversation.last_latency_ms = 0
+            connection.last_zxid, connection.last_response_ms = zxid, replica.now_ms
+            connection.last_latency_ms = 0
     if frame_error is not None:
         raise ProtocolError(frame_error)
 
 
-def _stall_if_overloaded(replica: ReplicaState, conversation: ClientConnection, opcode: int, length: int) -> bool:
+def _stall_if_overloaded(replica: ReplicaState, connection: ClientConnection, opcode: int, length: int) -> bool:
     """Decide whether a request has to wait because too many bytes of writes are outstanding, and pause it if so.
 
     Only writes wait, and each client may still have one small write. A request throttle uses its own queue instead.
     """
     if opcode not in WRITES or replica.settings.requests is not None:
         return False
-    if length <= _SMALL_WRITE_BYTES and not conversation.waiting:
+    if length <= _SMALL_WRITE_BYTES and not connection.waiting:
         return False
-    replica.stalled[conversation] = None
-    conversation.paused = True
+    replica.stalled[connection] = None
+    connection.paused = True
     return True
 
 
 def _execute(
-    replica: ReplicaState, conversation: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> None:
     """Execute one request by the general path. Its body is data[start:stop]."""
     operations = replica.figures.operations
     operations[opcode if opcode in operations else _UNKNOWN] += 1
     if opcode == _PING:
-        conversation.reply(XID_PING, replica.tree.zxid, 0, b"")
+        connection.reply(XID_PING, replica.tree.zxid, 0, b"")
     elif opcode in WRITES:
         if opcode == _CLOSE_SESSION:
-            conversation.state = ConnectionState.CLOSING
-            if conversation.is_local:
-                _close_local(replica, conversation, xid)
+            connection.state = ConnectionState.CLOSING
+            if connection.is_local:
+                _close_local(replica, connection, xid)
                 return
-        conversation.waiting.append(replica.role.propose_request(conversation, xid, opcode, Reader(data, start, stop)))
+        connection.waiting.append(replica.role.propose_request(connection, xid, opcode, Reader(data, start, stop)))
     elif opcode == _AUTH:
-        authenticate(replica, conversation, xid, Reader(data, start, stop))
+        authenticate(replica, connection, xid, Reader(data, start, stop))
     elif opcode == _SASL:
-        negotiate_sasl(replica, conversation, xid, Reader(data, start, stop))
-    elif opcode == _SYNC and (sync := replica.role.sync(conversation, xid, data[start:stop])) is not None:
-        conversation.waiting.append(sync)
-        conversation.deferred_bytes += len(sync.body)
+        negotiate_sasl(replica, connection, xid, Reader(data, start, stop))
+    elif opcode == _SYNC and (sync := replica.role.sync(connection, xid, data[start:stop])) is not None:
+        connection.waiting.append(sync)
+        connection.deferred_bytes += len(sync.body)
     elif opcode == HISTORY and replica.read_history is not None:
-        history_request.enqueue(replica, conversation, xid, data[start:stop])
+        history_request.enqueue(replica, connection, xid, data[start:stop])
     else:
         # Execute a mirror request now, between segments: a queued request is served in the middle of one.
         if opcode == MIRROR and not replica.mirrors.handle_request(
-            conversation, MirrorRequest.decode(Reader(data, start, stop))
+            connection, MirrorRequest.decode(Reader(data, start, stop))
         ):
             opcode = THROTTLED  # Clients retry after this reply.
-        if conversation.waiting:
-            defer(replica, conversation, xid, opcode, data[start:stop])
+        if connection.waiting:
+            defer(replica, connection, xid, opcode, data[start:stop])
         else:
-            serve_read(replica, conversation, xid, opcode, Reader(data, start, stop))
+            serve_read(replica, connection, xid, opcode, Reader(data, start, stop))
 
 
-def _close_local(replica: ReplicaState, conversation: ClientConnection, xid: int) -> None:
+def _close_local(replica: ReplicaState, connection: ClientConnection, xid: int) -> None:
     """Close a local session immediately. The reply follows those to earlier requests."""
-    replica.local_sessions.remove(conversation.session_id)
-    if conversation.waiting:
-        conversation.waiting.append(Deferred(xid, _CLOSE_SESSION, b"", conversation.identities))
+    replica.local_sessions.remove(connection.session_id)
+    if connection.waiting:
+        connection.waiting.append(Deferred(xid, _CLOSE_SESSION, b"", connection.identities))
     else:
-        serve_read(replica, conversation, xid, _CLOSE_SESSION, Reader(b""))
+        serve_read(replica, connection, xid, _CLOSE_SESSION, Reader(b""))

@@ -468,7 +468,7 @@ class LeaderRole:
         )  # No session has this id. It lets the log attribute the write.
         requester = RemoteRequester(0, self.replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.origins.record(self.proposed_zxid + 1, session_id, requester.identities, 0)
-        self.propose_request(requester, 0, opcode, Reader(body)).conversation = None
+        self.propose_request(requester, 0, opcode, Reader(body)).connection = None
 
     # --- proposals to segments --------------------------------------------------------------------
 
@@ -569,7 +569,7 @@ class LeaderRole:
         self._reconfig_retry_ms = replica.now_ms + _RECONFIG_RETRY_MS
 
     def _abort(self, proposal: Proposal) -> None:
-        replica, txn, conversation = self.replica, proposal.txn, proposal.conversation
+        replica, txn, connection = self.replica, proposal.txn, proposal.connection
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.by_session:
@@ -577,13 +577,13 @@ class LeaderRole:
                 replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
-        if not isinstance(conversation, ClientConnection):
+        if not isinstance(connection, ClientConnection):
             return  # The requester is a learner, whose link is being closed, or there is none.
         if isinstance(txn, CreateSessionTxn | CloseSessionTxn):
-            conversation.end("the disk is full: no session can be opened or closed")
+            connection.end("the disk is full: no session can be opened or closed")
         else:
-            reply_to_syncs(replica, conversation)
-            reply_to_write(replica, conversation, proposal, replica.tree.zxid, SystemFailureError.code, b"")
+            reply_to_syncs(replica, connection)
+            reply_to_write(replica, connection, proposal, replica.tree.zxid, SystemFailureError.code, b"")
 
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return proposals without clients. A leader does not receive segments, so it has no claims."""
@@ -591,9 +591,9 @@ class LeaderRole:
 
     # --- syncs ------------------------------------------------------------------------------------
 
-    def sync(self, conversation: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
+    def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
-        sync = PendingSync(self._newest_zxid, False, partial(reply_to_sync, self.replica, conversation), xid, body)
+        sync = PendingSync(self._newest_zxid, False, partial(reply_to_sync, self.replica, connection), xid, body)
         return sync if self._queue_if_needed(sync) else None
 
     def _queue_if_needed(self, waiting: SyncWaiter) -> bool:
@@ -709,42 +709,42 @@ class LeaderRole:
             session_id, replica.now_ms
         )
 
-    def open_session(self, conversation: ClientConnection, timeout_ms: int) -> None:
+    def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
         session_id = connecting.new_session_id(self.replica)
-        if not self._has_room_for(session_id, conversation):
-            conversation.end(connecting.NO_MEMORY)
+        if not self._has_room_for(session_id, connection):
+            connection.end(connecting.NO_MEMORY)
             return
-        self.log_origin(session_id, conversation)
-        conversation.state = ConnectionState.CONNECTING
-        self._propose_session(conversation, session_id, timeout_ms, self.replica.make_password())
+        self.log_origin(session_id, connection)
+        connection.state = ConnectionState.CONNECTING
+        self._propose_session(connection, session_id, timeout_ms, self.replica.make_password())
 
     def _has_room_for(self, session_id: int, requester: Requester) -> bool:
         reserve = self._memory_limit.reserve
         return reserve is None or reserve.admit_session(session_id, requester)
 
-    def resume_session(self, conversation: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
+    def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
         replica, session_id, password = self.replica, request.session_id, request.password or b""
-        conversation.state = ConnectionState.CONNECTING
+        connection.state = ConnectionState.CONNECTING
 
         def tell(granted_ms: int) -> None:
             """Reply to the client with the session's timeout, or refuse it if that is 0."""
-            if conversation.state != ConnectionState.CONNECTING:
+            if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
-                connecting.admit(replica, conversation, session_id, granted_ms, password)
+                connecting.admit(replica, connection, session_id, granted_ms, password)
             else:
-                connecting.refuse(replica, conversation)
+                connecting.refuse(replica, connection)
 
         self._revalidate_session(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
-    def _upgrade_session(self, conversation: ClientConnection) -> None:
+    def _upgrade_session(self, connection: ClientConnection) -> None:
         """Upgrade a local session to a global one. It is tracked at once, because its client keeps sending requests."""
-        replica, session_id = self.replica, conversation.session_id
-        timeout_ms, password = replica.local_sessions.remove_for_upgrade(conversation)
+        replica, session_id = self.replica, connection.session_id
+        timeout_ms, password = replica.local_sessions.remove_for_upgrade(connection)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
-        self._propose_session(conversation, session_id, timeout_ms, password)
+        self._propose_session(connection, session_id, timeout_ms, password)
 
     def _create_remote_session(self, remote: RemoteRequester, body: bytes) -> None:
         """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
@@ -760,11 +760,11 @@ class LeaderRole:
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
 
-    def _propose_session(self, conversation: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
+    def _propose_session(self, connection: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
         replica = self.replica
         self.opening.add(session_id)
         txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
-        self.propose(Proposal(txn, conversation, 0, Opcode.CREATE_SESSION, replica.now_ms))
+        self.propose(Proposal(txn, connection, 0, Opcode.CREATE_SESSION, replica.now_ms))
 
     def _revalidate_session(
         self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
@@ -832,11 +832,11 @@ class LeaderRole:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
         if session_id not in self.opening:
             return
-        replica, conversation = self.replica, proposal.conversation
+        replica, connection = self.replica, proposal.connection
         self.opening.remove(session_id)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         own_id = replica.settings.server_id
-        self.owners[session_id] = conversation.server_id if isinstance(conversation, RemoteRequester) else own_id
+        self.owners[session_id] = connection.server_id if isinstance(connection, RemoteRequester) else own_id
 
     def on_session_closed(self, session_id: int) -> None:
         """Drop the session's deadline, owner and origin."""
@@ -844,18 +844,18 @@ class LeaderRole:
         self.owners.pop(session_id, None)
         self.origins.remove(session_id)
 
-    def on_identified(self, conversation: ClientConnection) -> None:
+    def on_identified(self, connection: ClientConnection) -> None:
         """Log the client's current identities, which apply to its writes from now on."""
-        if conversation.session_id:
-            self.log_origin(conversation.session_id, conversation)
+        if connection.session_id:
+            self.log_origin(connection.session_id, connection)
 
-    def log_origin(self, session_id: int, conversation: ClientConnection) -> None:
+    def log_origin(self, session_id: int, connection: ClientConnection) -> None:
         """Log the address and identities of a session's client."""
-        self.origins.record(self.proposed_zxid + 1, session_id, conversation.identities, conversation.peer[1])
+        self.origins.record(self.proposed_zxid + 1, session_id, connection.identities, connection.peer[1])
 
     def _log_all_origins(self) -> None:
-        for session_id, conversation in self.replica.by_session.items():
-            self.log_origin(session_id, conversation)
+        for session_id, connection in self.replica.by_session.items():
+            self.log_origin(session_id, connection)
 
     # --- maintenance ------------------------------------------------------------------------------
 
@@ -897,7 +897,7 @@ def _claims_of(proposals: list[Proposal]) -> Claims:
     """Return the claims of a segment's forwarded requests, by link."""
     claims: defaultdict[int, list[Claim]] = defaultdict(list)
     for index, proposal in enumerate(proposals):
-        remote = proposal.conversation
+        remote = proposal.connection
         if type(remote) is RemoteRequester:
             code, body = proposal.failure or (0, b"")
             claims[remote.link].append((index, remote.ticket, code, body))

@@ -77,7 +77,7 @@ def finished_writes(proposals: Iterable[Proposal], *, has_failed: bool = False) 
     """Select the proposals that the audit log records."""
     found = []
     for proposal in proposals:
-        asker = proposal.conversation
+        asker = proposal.connection
         if isinstance(asker, ClientConnection):
             failed = has_failed or proposal.failure is not None
             found.append(FinishedWrite(proposal, asker, asker.identities, failed))

@@ -375,8 +375,8 @@ def _disconnect(service: Service, session_id: int | None) -> None:
     attached = service.replica.by_session
     if session_id is not None and session_id not in attached:
         raise KeyError(f"session {hex_text(session_id)} is not connected to this server")
-    for conversation in list(attached.values()) if session_id is None else [attached[session_id]]:
-        conversation.end(None)
+    for connection in list(attached.values()) if session_id is None else [attached[session_id]]:
+        connection.end(None)
     service.port.settle()
 
 

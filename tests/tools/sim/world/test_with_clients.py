@@ -67,7 +67,7 @@ Patch = pytest.MonkeyPatch
 
 
 def _a_sync_that_asks_nobody(patch: Patch) -> None:
-    patch.setattr(LearnerRole, "sync", lambda self, conversation, xid, body: None)
+    patch.setattr(LearnerRole, "sync", lambda self, connection, xid, body: None)
 
 
 def _a_learner_that_does_not_tell_who_was_here(patch: Patch) -> None:
