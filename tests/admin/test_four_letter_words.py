@@ -350,7 +350,7 @@ def test_a_leader_counts_those_who_learn_from_it() -> None:
         LearnerStats(8, is_voter=False, is_in_step=False, acked_zxid=0x3F, silent_ms=0),
     )
 
-    figures = mntr(view)
+    stats = mntr(view)
 
     assert ask(b"mntr", view).splitlines()[1:3] == ["zk_server_state\tleader", "zk_peer_state\tleading - broadcast"]
     expected = {
@@ -367,7 +367,7 @@ def test_a_leader_counts_those_who_learn_from_it() -> None:
         "zk_7_learner_lag": "0",
         "zk_8_learner_lag": "16",
     }
-    assert {name: figures.get(name) for name in expected} == expected
+    assert {name: stats.get(name) for name in expected} == expected
 
 
 def test_those_who_learn_name_their_leader() -> None:

@@ -77,9 +77,9 @@ def with_versions(
     release: str, most: int, ensemble: int, *, held: int = 0, ordered: int = 0, can_go_back: int = 1
 ) -> dict[str, str]:
     said = answers("follower", 0x200000009)
-    figures = {"ensemble_version": ensemble, "version_least": 5, "version_most": most, "version_held": held}
-    figures |= {"downgrade_ordered": ordered, "can_go_back": can_go_back}
-    lines = "".join(f"zk_{name}\t{value}\n" for name, value in figures.items())
+    stats = {"ensemble_version": ensemble, "version_least": 5, "version_most": most, "version_held": held}
+    stats |= {"downgrade_ordered": ordered, "can_go_back": can_go_back}
+    lines = "".join(f"zk_{name}\t{value}\n" for name, value in stats.items())
     srvr = said["srvr"].replace("3.9\n", f"3.9.4-zkstore-{release}, built on 12/20/2026 00:00 GMT\n")
     return {**said, "srvr": srvr, "mntr": said["mntr"] + lines}
 
@@ -168,8 +168,8 @@ def test_followers_without_their_leader_are_a_finding() -> None:
 
 def test_an_observer_of_apaches_is_well_without_its_leader() -> None:
     said = answers("observer", 0x200000009)
-    figures = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}
-    lines = "".join(f"zk_{name}\t{value}\n" for name, value in figures.items())
+    stats = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}
+    lines = "".join(f"zk_{name}\t{value}\n" for name, value in stats.items())
     server = read("a:1", {**said, "mntr": said["mntr"] + lines})
 
     assert compare([server]) == []

@@ -58,7 +58,7 @@ class ApacheServer:
         assert self._process.is_running, self.log_text()[-3000:]
         return under_test.is_serving(("127.0.0.1", self.port))
 
-    def figures(self) -> str:
+    def stats(self) -> str:
         """Its answer to mntr."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE_S) as asking:
             asking.sendall(b"mntr")

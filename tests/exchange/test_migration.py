@@ -79,7 +79,7 @@ def assert_goes_on(port: int, session_id: int, password: bytes) -> None:
 
 def assert_digests_fit(server: ApacheServer) -> None:
     """The server has not met a digest that it would not have made itself."""
-    assert "zk_digest_mismatches_count\t0\n" in server.figures()
+    assert "zk_digest_mismatches_count\t0\n" in server.stats()
 
 
 def served(zkstores: list[ServerProcess], data_dir: Path, port: int = 0) -> ServerProcess:

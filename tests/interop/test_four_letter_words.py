@@ -87,14 +87,14 @@ def test_by_default_only_srvr_is_answered(start_server: StartServer) -> None:
 def test_figures_follow_what_clients_do(start_server: StartServer, connect: Connect) -> None:
     server = start_server("--four-letter-words", "mntr,stat,cons,srst,dump,wchp,wchc")
 
-    def figures() -> dict[str, str]:
+    def stats() -> dict[str, str]:
         return dict(line.split("\t", 1) for line in server.ask(b"mntr").decode().splitlines())
 
-    before = figures()
+    before = stats()
     client = connect(server)
     client.create("/a", b"12345", ephemeral=True)
     client.get("/a", watch=print)
-    after = figures()
+    after = stats()
     assert int(after["zk_znode_count"]) == int(before["zk_znode_count"]) + 1
     assert (after["zk_ephemerals_count"], after["zk_watch_count"], after["zk_server_state"]) == ("1", "1", "standalone")
     assert int(after["zk_packets_received"]) > int(before["zk_packets_received"])

@@ -40,7 +40,7 @@ def make_ensemble(tmp_path: Path) -> Iterator[Callable[..., Ensemble]]:
             server.close()
 
 
-def figures(server: ServerProcess) -> tuple[int, int]:
+def stats(server: ServerProcess) -> tuple[int, int]:
     """How many sessions are local, and how many everybody's, as mntr counts them."""
     lines = dict(line.split("\t", 1) for line in server.ask(b"mntr").decode().splitlines())
     return int(lines["zk_local_sessions"]), int(lines["zk_global_sessions"])
@@ -80,9 +80,9 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
         before = zxid(ensemble.servers[ensemble.leader()])
         client = come(server)
         assert zxid(ensemble.servers[ensemble.leader()]) == before
-        known = figures(server)[1]
-        assert figures(server) == (1, known)
-        assert all(figures(other)[0] == 0 for other in others)
+        known = stats(server)[1]
+        assert stats(server) == (1, known)
+        assert all(stats(other)[0] == 0 for other in others)
         assert b"Local Session Sets (1)/(1):" in server.ask(b"dump")
 
         assert client.ask(create(1, path)).code == 0
@@ -92,7 +92,7 @@ def test_a_session_stays_local_until_it_owns_something(make_ensemble: Callable[.
         assert client.session_id >> 56 == number
 
         assert client.ask(create(3, path + b"/e", flags=EPHEMERAL)).code == 0
-        assert figures(server) == (0, known + 1)
+        assert stats(server) == (0, known + 1)
         moved = come(others[0], client)
         assert moved.session_id == client.session_id
         assert moved.ask(request(4, Opcode.CLOSE_SESSION)).code == 0
@@ -112,7 +112,7 @@ def test_without_upgrading_ephemerals_are_refused(make_ensemble: Callable[..., E
         assert client.ask(request(3, Opcode.CLOSE_SESSION)).code == 0
         assert client.is_closed_by_server()
         assert zxid(ensemble.servers[number]) == before
-        assert figures(ensemble.servers[number]) == (0, 0)
+        assert stats(ensemble.servers[number]) == (0, 0)
 
 
 @pytest.mark.heavy
@@ -122,7 +122,7 @@ def test_a_silent_session_is_ended_by_its_own_server(make_ensemble: Callable[...
     silent = come(server, timeout_ms=1_000)
     before = zxid(server)
     assert silent.is_closed_by_server()
-    assert figures(server) == (0, 0)
+    assert stats(server) == (0, 0)
     assert zxid(server) == before
     assert come(server, silent).session_id == 0
 
@@ -161,7 +161,7 @@ def test_a_server_alone_has_none_and_says_so(tmp_path: Path, come: Come) -> None
     try:
         server.start()
         client = come(server)
-        assert figures(server) == (0, 1)
+        assert stats(server) == (0, 1)
         assert client.ask(create(1, b"/e", flags=EPHEMERAL)).code == 0
         assert "a standalone server has no local sessions" in server.log_text()
     finally:

@@ -397,7 +397,7 @@ def test_one_too_many_is_refused_until_another_leaves(
     assert refused.is_hung_up_on
     host, port = refused.socket.getsockname()
     assert caplog.messages == [f"connection from {host}:{port} refused: {reason}"]
-    assert world.replica.figures.connections_rejected == 1
+    assert world.replica.stats.connections_rejected == 1
     first.hang_up()
     world.join()
     second.say(request(XID_PING, Opcode.PING))
@@ -414,7 +414,7 @@ def test_of_many_refusals_one_a_second_is_logged_and_the_others_are_counted(
     assert len(caplog.messages) == 1
     world.pass_time(1_500)
     assert caplog.messages[1:] == ["4 more connections refused: there are already 1 connections in all (maxCnxns)"]
-    assert world.replica.figures.connections_rejected == 5
+    assert world.replica.stats.connections_rejected == 5
     world.pass_time(2_000)
     assert world.call().is_hung_up_on
     assert len(caplog.messages) == 3
@@ -660,6 +660,6 @@ def test_only_clients_that_leave_a_session_open_count_as_lost(world: World) -> N
     leaving.say(request(1, Opcode.CLOSE_SESSION))
     assert [reply.code for reply in leaving.replies()] == [0]
     leaving.hang_up()
-    assert world.replica.figures.connections_lost == 0
+    assert world.replica.stats.connections_lost == 0
     world.join().hang_up()
-    assert world.replica.figures.connections_lost == 1
+    assert world.replica.stats.connections_lost == 1

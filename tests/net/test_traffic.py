@@ -24,7 +24,7 @@ def test_a_read_and_a_write_are_seen_by_the_first_part_of_their_path(world: Worl
     assert seen.read_bytes["app"].count >= 1
     assert seen.read_bytes["app"].max == len(b"/app/state") + 4 + 10 + 68
     assert seen.written_bytes["app"].count == 1
-    assert seen.reads_ms.count == world.replica.figures.reads == 1
+    assert seen.reads_ms.count == world.replica.stats.reads == 1
     assert seen.received_bytes > 0
     assert seen.last_answer_bytes == 20 + 4 + 10 + 68
 
@@ -56,8 +56,8 @@ def test_what_is_seen_stands_for_all_since_the_look_before(world: World) -> None
     ask(world, caller, get_data(10, b"/app"))
     seen = world.port.traffic
     assert seen.reads_ms.count == 10
-    assert seen.received_bytes == world.replica.figures.requests * len(get_data(1, b"/app"))
-    assert world.replica.figures.operation_counts()[4] == 10
+    assert seen.received_bytes == world.replica.stats.requests * len(get_data(1, b"/app"))
+    assert world.replica.stats.operation_counts()[4] == 10
 
 
 def test_requests_that_come_together_share_what_they_stand_for(world: World) -> None:

@@ -70,7 +70,7 @@ def story(seed: int) -> list[object]:
                 unsent = b"".join(talk.out)[each.sent_bytes :]
                 assert len(unsent) == talk.out_bytes
                 told.append((unsent, talk.state, talk.inbox, talk.sent, each.interest, each.is_half_closed))
-        told.append((world.replica.figures.connections_lost, world.replica.tree.digest))
+        told.append((world.replica.stats.connections_lost, world.replica.tree.digest))
     return told
 
 

@@ -427,9 +427,9 @@ def test_latency_is_from_reading_to_the_answer(client: Client) -> None:
     client.send.create(b"/a")
     client.world.replica.now_ms += 25
     client.world.run_disk()
-    connection, figures = client.connection, client.world.replica.figures
+    connection, stats = client.connection, client.world.replica.stats
     assert (connection.last_latency_ms, connection.latency_max_ms, connection.latency_total_ms) == (25, 25, 25)
-    assert (figures.update_count, figures.update_total_ms, figures.latency_max_ms) == (1, 25, 25)
-    assert figures.proposals == 2
-    figures.reset()
-    assert (figures.update_count, figures.update_total_ms, figures.latency_max_ms, figures.proposals) == (0, 0, 0, 0)
+    assert (stats.update_count, stats.update_total_ms, stats.latency_max_ms) == (1, 25, 25)
+    assert stats.proposals == 2
+    stats.reset()
+    assert (stats.update_count, stats.update_total_ms, stats.latency_max_ms, stats.proposals) == (0, 0, 0, 0)

@@ -182,7 +182,7 @@ def test_the_quick_way_of_a_set_is_the_general_one(make_world: type[World], bodi
         for xid, body in enumerate(bodies, 1):
             send_set(client, xid, body, is_quick)
         world.run_disk()
-        outcomes.append((client.output(), world.tree.records, world.replica.figures.proposals))
+        outcomes.append((client.output(), world.tree.records, world.replica.stats.proposals))
     assert outcomes[0] == outcomes[1]
 
 

@@ -216,7 +216,7 @@ def test_a_silent_session_expires_and_one_in_touch_does_not_and_the_leader_hears
     assert not lively.is_ended
     assert back(host, silent).greeted().timeout_ms == 0
     assert ensemble.leader().tree.zxid == before
-    assert host.replica.figures.sessions_expired == 1
+    assert host.replica.stats.sessions_expired == 1
 
 
 def test_no_session_expires_before_its_time(ensemble: Ensemble) -> None:

@@ -66,4 +66,4 @@ def test_refusals_are_counted_by_the_first_part_of_the_path() -> None:
     client.set_data(b"/app/a", b"123456789")
     client.multi(world.ops.create(b"/free"), world.ops.create(b"/app/b"))
     client.create(b"/none/b")
-    assert world.replica.figures.quotas_exceeded == {"app": 3}
+    assert world.replica.stats.quotas_exceeded == {"app": 3}

@@ -247,14 +247,14 @@ def test_a_leader_knows_its_learners_and_they_know_their_leader() -> None:
     ensemble.settle()
     leader = ensemble.leader().server_id
 
-    figures = view_of(ensemble, leader).ensemble()
-    assert figures is not None
-    assert (figures.server_id, figures.leader_id, figures.epoch) == (leader, leader, 1)
-    assert sorted((each.server_id, each.is_voter, each.is_in_step) for each in figures.learners) == sorted(
+    stats = view_of(ensemble, leader).ensemble()
+    assert stats is not None
+    assert (stats.server_id, stats.leader_id, stats.epoch) == (leader, leader, 1)
+    assert sorted((each.server_id, each.is_voter, each.is_in_step) for each in stats.learners) == sorted(
         (server_id, server_id != 4, True) for server_id in {1, 2, 3, 4} - {leader}
     )
-    assert {each.acked_zxid for each in figures.learners} == {figures.logged_zxid}
-    assert figures.members.voters == {1, 2, 3}
+    assert {each.acked_zxid for each in stats.learners} == {stats.logged_zxid}
+    assert stats.members.voters == {1, 2, 3}
 
     learning = view_of(ensemble, 4).ensemble()
     assert learning is not None

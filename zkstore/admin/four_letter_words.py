@@ -146,7 +146,7 @@ def _srvr(view: ServerView) -> str:
 
 
 def _stat(view: ServerView) -> str:
-    clients = "".join(f" {_connection(figures)})\n" for figures in view.connections())
+    clients = "".join(f" {_connection(stats)})\n" for stats in view.connections())
     return f"{_version_lines(view)}Clients:\n{clients}\n{_overview_lines(view)}"
 
 
@@ -156,17 +156,17 @@ def _version_lines(view: ServerView) -> str:
 
 
 def _overview_lines(view: ServerView) -> str:
-    figures, ensemble = view.overview(), view.ensemble()
-    average = java_text.double(figures.latency_avg_ms)
+    stats, ensemble = view.overview(), view.ensemble()
+    average = java_text.double(stats.latency_avg_ms)
     return (
-        f"Latency min/avg/max: {figures.latency_min_ms}/{average}/{figures.latency_max_ms}\n"
-        f"Received: {figures.received}\n"
-        f"Sent: {figures.sent}\n"
-        f"Connections: {figures.connections}\n"
-        f"Outstanding: {figures.outstanding}\n"
-        f"Zxid: {hex_text(figures.zxid)}\n"
-        f"Mode: {figures.mode}\n"
-        f"Node count: {figures.node_count}\n" + _proposal_sizes(figures.mode, ensemble)
+        f"Latency min/avg/max: {stats.latency_min_ms}/{average}/{stats.latency_max_ms}\n"
+        f"Received: {stats.received}\n"
+        f"Sent: {stats.sent}\n"
+        f"Connections: {stats.connections}\n"
+        f"Outstanding: {stats.outstanding}\n"
+        f"Zxid: {hex_text(stats.zxid)}\n"
+        f"Mode: {stats.mode}\n"
+        f"Node count: {stats.node_count}\n" + _proposal_sizes(stats.mode, ensemble)
     )
 
 
@@ -177,18 +177,18 @@ def _proposal_sizes(mode: str, ensemble: EnsembleStats | None) -> str:
     return "Proposal sizes last/min/max: " + "/".join(map(str, ensemble.proposal_bytes)) + "\n"
 
 
-def _connection(figures: ConnectionStats) -> str:
+def _connection(stats: ConnectionStats) -> str:
     """Return the part of a connection's line that `stat` and `cons` share."""
-    address = java_text.socket_address(figures.host, figures.port)
-    return f"{address}[{figures.interest:x}](queued={figures.queued},recved={figures.received},sent={figures.sent}"
+    address = java_text.socket_address(stats.host, stats.port)
+    return f"{address}[{stats.interest:x}](queued={stats.queued},recved={stats.received},sent={stats.sent}"
 
 
 def _cons(view: ServerView) -> str:
-    return "".join(f" {_connection(figures)}{_session(figures)})\n" for figures in view.connections()) + "\n"
+    return "".join(f" {_connection(stats)}{_session(stats)})\n" for stats in view.connections()) + "\n"
 
 
-def _session(figures: ConnectionStats) -> str:
-    session = figures.session
+def _session(stats: ConnectionStats) -> str:
+    session = stats.session
     if session is None:
         return ""
     last_cxid = f",lcxid={hex_text(session.last_cxid)}" if session.last_cxid >= 0 else ""
@@ -214,10 +214,10 @@ def _srst(view: ServerView) -> str:
 def _dump(view: ServerView) -> str:
     """List sessions by expiry time, ephemerals by session, and connections by expiry time."""
     by_expiry: defaultdict[int, list[str]] = defaultdict(list)
-    for figures in view.connections():
-        address = java_text.socket_address(figures.host, figures.port)
-        session_id = hex_text(figures.session.session_id if figures.session is not None else 0)
-        by_expiry[figures.expires_ms].append(f"\tip: {address} sessionId: {session_id}\n")
+    for stats in view.connections():
+        address = java_text.socket_address(stats.host, stats.port)
+        session_id = hex_text(stats.session.session_id if stats.session is not None else 0)
+        by_expiry[stats.expires_ms].append(f"\tip: {address} sessionId: {session_id}\n")
     ephemerals = view.ephemerals()
     owners = "".join(
         f"{hex_text(session_id)}:\n" + "".join(f"\t{_path(path)}\n" for path in paths)

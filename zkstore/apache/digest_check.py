@@ -86,10 +86,10 @@ class DigestCheck:
             self.digests.append((zxid, found))
         if expected is None:
             return
-        figures = self._replica.figures
-        figures.digests_compared += 1
+        stats = self._replica.stats
+        stats.digests_compared += 1
         if found != expected:
-            figures.digests_differing += 1
+            stats.digests_differing += 1
             self._digest.value = expected
             self._report(Difference(zxid, txn))
 

@@ -430,7 +430,7 @@ class ClientPort:
             refusal = self._admission.refusal(host, self._replica.now_ms)
             refusal = refusal or self._replica.memory.refusal_reason(_fixed_bytes(encryption))
             if refusal is not None:
-                self._replica.figures.connections_rejected += 1
+                self._replica.stats.connections_rejected += 1
                 if self._refusal_log.should_log(refusal, self._replica.now_ms):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
@@ -502,7 +502,7 @@ class ClientPort:
     def _lose(self, client: ClientSocket, reason: str | None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
         if client.connection.state not in (ConnectionState.CLOSING, ConnectionState.ENDED):
-            self._replica.figures.connections_lost += 1
+            self._replica.stats.connections_lost += 1
         self._drop(client, reason)
 
     def _drop(self, client: ClientSocket, reason: str | None) -> None:

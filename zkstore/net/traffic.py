@@ -69,7 +69,7 @@ class Traffic:
     def begin_turn(self, now_s: float) -> None:
         """Start a sample, before the turn's requests are processed."""
         self._began_s = now_s
-        self._began_requests = self._replica.figures.requests
+        self._began_requests = self._replica.stats.requests
         self._in_bytes = self._out_bytes = 0
 
     def sample(self, arrived: Sequence[tuple[ClientSocket, bytes]]) -> None:
@@ -92,8 +92,8 @@ class Traffic:
 
     def end_turn(self, now_s: float) -> bool:
         """Finish a sample after the replies are sent. Return False if the turn had no requests to sample."""
-        figures = self._replica.figures
-        requests, reads = figures.requests, figures.reads
+        stats = self._replica.stats
+        requests, reads = stats.requests, stats.reads
         sampled = requests - self._began_requests
         if sampled <= 0:
             return False

@@ -112,7 +112,7 @@ typedef struct { int64_t count, latency_ms; } Run;
 static void count_run(PyObject *replica, Run *run) {
     if (!run->count) return;
     OWNED PyObject *count = integer(run->count), *latency_ms = integer(run->latency_ms);
-    CALL_METHOD(note_updates, GET(replica, Replica, figures), count, latency_ms);
+    CALL_METHOD(note_updates, GET(replica, Replica, stats), count, latency_ms);
     run->count = 0;
 }
 

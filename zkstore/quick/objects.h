@@ -41,7 +41,7 @@
     X(Proposal, size) X(Proposal, started_ms) X(Proposal, txn) X(Proposal, xid) \
     X(RemoteRequester, identities) X(RemoteRequester, is_local) X(RemoteRequester, link) X(RemoteRequester, server_id) X(RemoteRequester, session_id) \
     X(RemoteRequester, ticket) \
-    X(Replica, audit) X(Replica, figures) X(Replica, frame_bytes_max) X(Replica, now_ms) X(Replica, outstanding) \
+    X(Replica, audit) X(Replica, stats) X(Replica, frame_bytes_max) X(Replica, now_ms) X(Replica, outstanding) \
     X(Replica, outstanding_bytes) X(Replica, ready) X(Replica, refuses_growth) X(Replica, role) X(Replica, settings) \
     X(Replica, time_ms) X(Replica, tracker) X(Replica, tree) X(Replica, watches) X(ReplicaSettings, enforce_quota) \
     X(Session, touched_ms) X(SessionTracker, _sessions) X(SessionTracker, _stalled_ms) \

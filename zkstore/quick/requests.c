@@ -221,7 +221,7 @@ static bool serve_get(PyObject *replica, const Request *request, PyObject *waiti
 static bool serve_write(PyObject *replica, PyObject *role, const Request *request, PyObject *waiting) {
     OWNED PyObject *proposal = (IS(role, LeaderRole) ? propose : forward)(replica, role, request);
     if (!proposal) return false;
-    PyObject *operations = GET(GET(replica, Replica, figures), Stats, operations);
+    PyObject *operations = GET(GET(replica, Replica, stats), Stats, operations);
     OWNED PyObject *opcode = integer(request->opcode), *times = integer(number(find(operations, opcode)) + 1);
     store(operations, opcode, times);
     CALL_METHOD(append, waiting, proposal);
@@ -277,7 +277,7 @@ static bool serve(PyObject *replica, PyObject *connection, Span *rest) {
     if (!served) return true;
     SET(connection, ClientConnection, paused, PyBool_FromLong(is_paused));
     ADD(connection, ClientConnection, received, served);
-    ADD(GET(replica, Replica, figures), Stats, received, served);
+    ADD(GET(replica, Replica, stats), Stats, received, served);
     if (!is_paused && has_frame(replica, *rest)) return true; /* Python records the last request. */
 
     SET(connection, ClientConnection, last_opcode, integer(latest.opcode));

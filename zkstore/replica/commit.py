@@ -126,7 +126,7 @@ class Committer:
             assert first is proposal, f"{requester!r} expected a reply to {first}, not to {proposal}"
             if proposal.started_ms != started_ms:
                 if count:
-                    replica.figures.note_updates(count, latency_ms)
+                    replica.stats.note_updates(count, latency_ms)
                 started_ms = proposal.started_ms
                 count, latency_ms, last = 0, now_ms - started_ms, None
             if requester is not last:
@@ -150,7 +150,7 @@ class Committer:
                 serve_deferred(replica, requester)
         self._finish_siblings(siblings)
         if count:
-            replica.figures.note_updates(count, latency_ms)
+            replica.stats.note_updates(count, latency_ms)
 
     def _finish_siblings(self, siblings: CreateBatch | None) -> CreateBatch | None:
         """Update the siblings' parent, and retire its change record unless a later txn needs it. Return None."""
@@ -236,7 +236,7 @@ class Committer:
         self._outstanding.retire(parent, zxid)
         if owner:
             self._outstanding.retire_ephemeral(owner, path)
-            self._replica.figures.ttl_created += ttl_ms_of(owner) is not None
+            self._replica.stats.ttl_created += ttl_ms_of(owner) is not None
         watches = self._watches
         if path in watches.watched or parent in watches.children_watched or watches.watched_below:
             self._tell_created(path, parent, zxid)
@@ -283,7 +283,7 @@ class Committer:
             if event_type == EventType.NODE_CHILDREN_CHANGED and where != path:
                 acl = self._tree.acl(where)
             event = event_frame(event_type, where, zxid)
-            self._replica.figures.note_event(event_type, len(watchers), len(event))
+            self._replica.stats.note_event(event_type, len(watchers), len(event))
             for watcher in watchers:
                 if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
                     watcher.send_event(event)

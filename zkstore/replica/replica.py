@@ -250,7 +250,7 @@ class Replica(ReplicaState):
             )
         txns = segments.txns(segment)
         if self.role.is_serving:  # Segments received while catching up are old, and would distort the latency.
-            self.figures.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
+            self.stats.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
         self.add_pending(segment, self.role.match_proposals(txns, claims))
         return txns
 
@@ -315,7 +315,7 @@ class Replica(ReplicaState):
                 # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
                 self.send_early()
             if self.role.is_serving:
-                self.figures.note_committed(
+                self.stats.note_committed(
                     len(proposals),
                     self.time_ms - proposals[0].txn[3],
                     self.time_ms - proposals[-1].txn[3],

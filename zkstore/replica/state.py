@@ -114,7 +114,6 @@ class ReplicaState:
         "digests",
         "epoch_zxid",
         "extension",
-        "figures",
         "frame_bytes_max",
         "held_for_switch",
         "hold_until_ms",
@@ -143,6 +142,7 @@ class ReplicaState:
         "send_early",
         "settings",
         "stalled",
+        "stats",
         "syncs",
         "time_ms",
         "tracker",
@@ -180,7 +180,7 @@ class ReplicaState:
         self.held_for_switch: dict[ClientConnection, ConnectRequest] | None = None
         self.connections: dict[ClientConnection, None] = {}
         self.ready: dict[ClientConnection, None] = {}
-        self.figures = Stats()
+        self.stats = Stats()
         self.long_requests = LongRequests()
         self.read_history: Callable[[HistoryRead], None] | None = None
         self.words: dict[bytes, FourLetterWordHandler] = {}
@@ -240,7 +240,7 @@ class ReplicaState:
     def remove_connection(self, connection: ClientConnection) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.connections.pop(connection, None)
-        self.figures.sent += connection.sent
+        self.stats.sent += connection.sent
         self.watches.drop(connection)
         self.mirrors.drop(connection)
         connection.waiting.clear()

@@ -276,8 +276,8 @@ def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
     for file in _limit_files(process):
         if (limit := _limit(file)) < _UNLIMITED_BYTES:
             with suppress(OSError):
-                figures = file.with_name(_STAT_FILE).read_text()
-                charged = sum(map(int, _CHARGED_V1.findall(figures) or _CHARGED.findall(figures)))
+                stats = file.with_name(_STAT_FILE).read_text()
+                charged = sum(map(int, _CHARGED_V1.findall(stats) or _CHARGED.findall(stats)))
                 yield max(0, limit - max(0, charged - resident_bytes()))
 
 

@@ -316,15 +316,15 @@ class Service:
         has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR
         self._store.checkpoint.batch_bytes_max = None if has_plenty else allowance.batch_bytes_max
         if allowance.is_tight != replica.is_memory_tight:
-            figures = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
-            self._set_tight(allowance.is_tight, figures, allowance.reserved_bytes)
+            stats = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
+            self._set_tight(allowance.is_tight, stats, allowance.reserved_bytes)
 
-    def _set_tight(self, is_tight: bool, figures: str, reserved_bytes: int) -> None:
+    def _set_tight(self, is_tight: bool, stats: str, reserved_bytes: int) -> None:
         self.replica.is_memory_tight = is_tight
         self.member.on_memory_changed()
         advice = memory.advice(reserved_bytes) if is_tight else ""
         logger.warning(
-            "memory: %s; %s%s", figures, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
+            "memory: %s; %s%s", stats, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
         )
 
 

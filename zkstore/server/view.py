@@ -161,12 +161,12 @@ class ServerView:
 
     def overview(self) -> Overview:
         """Return the main stats. Reads count with a latency of 0, since they are served as they arrive."""
-        figures = self._replica.figures
+        stats = self._replica.stats
         return Overview(
-            latency_min_ms=figures.latency_min_ms,
-            latency_avg_ms=round(figures.update_total_ms / max(1, figures.received), 4),
-            latency_max_ms=figures.latency_max_ms,
-            received=figures.received,
+            latency_min_ms=stats.latency_min_ms,
+            latency_avg_ms=round(stats.update_total_ms / max(1, stats.received), 4),
+            latency_max_ms=stats.latency_max_ms,
+            received=stats.received,
             sent=self._sent(),
             connections=len(self._port.clients),
             outstanding=self._replica.role.outstanding_count,
@@ -176,7 +176,7 @@ class ServerView:
         )
 
     def _sent(self) -> int:
-        return self._replica.figures.sent + sum(connection.sent for connection in self._replica.connections)
+        return self._replica.stats.sent + sum(connection.sent for connection in self._replica.connections)
 
     def _mode(self) -> str:
         if self._config.ensemble is None:
@@ -329,12 +329,12 @@ class ServerView:
     def reset_connection_statistics(self) -> None:
         """Reset the counters and latencies of every connection."""
         for connection in self._replica.connections:
-            self._replica.figures.sent += connection.sent
+            self._replica.stats.sent += connection.sent
             connection.reset_statistics()
 
     def reset_server_statistics(self) -> None:
         """Reset the server's counters and latencies. Gauges and the number of crash dumps are not affected."""
-        self._replica.figures.reset()
+        self._replica.stats.reset()
         self._port.traffic.reset()
         self.transfers.clear()
         for summary in (
@@ -345,7 +345,7 @@ class ServerView:
             *(learner.acks_ms for learner in self.member.peer.learners() if learner.acks_ms),
         ):
             summary.reset()
-        self._replica.figures.sent = -sum(connection.sent for connection in self._replica.connections)
+        self._replica.stats.sent = -sum(connection.sent for connection in self._replica.connections)
         if self.role_metrics is not None:
             self.role_metrics.reset()
         self._disk.sync_ms.reset()
@@ -393,13 +393,13 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
     for path in islice(tree.quotas, _QUOTAS_MAX):
         name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
         most, used = quotas.limits(tree, path), quotas.usage(tree, path) or quotas.Quota()
-        figures = (
+        stats = (
             used.znodes,
             most.znodes if most.znodes_hard < 0 else most.znodes_hard,
             used.data_bytes,
             most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
         )
-        by_name[name] = QuotaStats(*map(_add_quotas, figures, by_name.get(name, (-1,) * len(figures))))
+        by_name[name] = QuotaStats(*map(_add_quotas, stats, by_name.get(name, (-1,) * len(stats))))
     return by_name
 
 

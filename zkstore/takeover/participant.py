@@ -196,8 +196,8 @@ class TakeoverParticipant:
             "leader": self._leader if self._epoch else "",
             "old_members": "" if self._interpreter is None else self._interpreter.members.decode(errors="replace"),
             "silence_ms": self._silence_ms,
-            "digests_compared": self._replica.figures.digests_compared,
-            "digests_differing": self._replica.figures.digests_differing,
+            "digests_compared": self._replica.stats.digests_compared,
+            "digests_differing": self._replica.stats.digests_differing,
             "sessions": len(tree.sessions),
             "znodes": len(tree.records),
             "free_bytes": shutil.disk_usage(self._store.directory.root).free,
@@ -301,7 +301,7 @@ class TakeoverParticipant:
                         " does not reach this ensemble. Stop it, and keep it from being restarted",
                         host_and_port(*place),
                     )
-            self._replica.figures.old_servers = len(self.seen)
+            self._replica.stats.old_servers = len(self.seen)
 
     # --- the new ensemble -----------------------------------------------------------------------------
 

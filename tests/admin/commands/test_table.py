@@ -217,7 +217,7 @@ def test_zabstate_says_where_a_server_stands() -> None:
 
 def test_the_statistics_tell_the_same_as_the_monitor() -> None:
     server = RecordedServer()
-    server.member.replica.figures.auth_failures, server.member.replica.figures.non_mtls_remote = 2, 3
+    server.member.replica.stats.auth_failures, server.member.replica.stats.non_mtls_remote = 2, 3
     server.traffic.last_answer_bytes = 20
 
     told, monitored = (ask(server, each).fields for each in ("/server_stats", "/monitor"))

@@ -89,7 +89,7 @@ def test_a_name_stands_in_one_table_only() -> None:
 
 
 def test_counters_go_by_the_names_of_old_and_of_new_releases(world: World) -> None:
-    world.replica.figures.note_quota("/app/queue")
+    world.replica.stats.note_quota("/app/queue")
     exposed = text(for_prometheus(world.view), ProcessMetrics(None)).decode()
     assert '\nquota_exceeded_error_per_namespace{key="app"} 1.0\n' in exposed
     for metric in (metric for section in SECTIONS.values() for metric in section if metric.kind == COUNTER):

@@ -47,7 +47,7 @@ def test_no_more_writes_are_under_way_than_may_be(world: World) -> None:
     assert codes(client) == [(xid, 0) for xid in xids[:2]]
     world.run_disk()
     assert codes(client) == [(xid, 0) for xid in xids[2:]]
-    assert world.replica.figures.requests_queued == 3
+    assert world.replica.stats.requests_queued == 3
 
 
 def test_sets_are_answered_and_give_their_turn_to_the_next(world: World) -> None:
@@ -85,7 +85,7 @@ def test_where_nothing_is_under_way_nobody_waits(world: World) -> None:
     assert client.create(b"/a").code == 0
     client.send.get_data(b"/a")
     assert [answer.code for answer in client.answers()] == [0]
-    assert world.replica.figures.requests_queued == 0
+    assert world.replica.stats.requests_queued == 0
 
 
 def test_pings_do_not_wait(world: World) -> None:
@@ -160,7 +160,7 @@ def test_a_request_that_has_waited_for_too_long_is_refused_in_its_place() -> Non
     assert codes(client) == [(xids[0], 0), (xids[1], THROTTLED), (xids[2], 0)]
     assert world.tree.records.keys() >= {b"/n0", b"/n2"}
     assert b"/n1" not in world.tree.records
-    assert world.replica.figures.requests_throttled == 1
+    assert world.replica.stats.requests_throttled == 1
 
 
 def test_a_refusal_comes_after_what_was_asked_before() -> None:
@@ -200,7 +200,7 @@ def test_a_request_older_than_its_sessions_timeout_ends_the_connection_where_tha
         world.run_disk()
         assert client.is_ended == drops_stale
         assert (b"/n1" in world.tree.records, b"/n2" in world.tree.records) == (not drops_stale, not drops_stale)
-        assert world.replica.figures.requests_dropped == drops_stale
+        assert world.replica.stats.requests_dropped == drops_stale
 
 
 def test_what_a_client_that_is_gone_has_asked_is_dropped(world: World) -> None:

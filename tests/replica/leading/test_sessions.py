@@ -25,7 +25,7 @@ def test_a_silent_session_expires_with_its_ephemerals_under_one_zxid(client: Cli
     assert [path for path in (b"/e", b"/f", b"/stays") if path in world.tree.records] == [b"/stays"]
     assert client.is_ended
     assert client.output() == b""
-    assert world.replica.figures.sessions_expired == 1
+    assert world.replica.stats.sessions_expired == 1
 
 
 def test_pings_and_requests_keep_a_session_alive(client: Client) -> None:

@@ -134,7 +134,7 @@ def test_a_tree_that_differs_is_told_and_healed(voter: Voter, tmp_path: Path, ca
         wait_until(is_told)
         wait_until(lambda: is_same(server, voter.ensemble))
         assert "differs from the leader's since txn" in caplog.text
-        assert server.run(lambda service: service.replica.figures.digests_differing) == 1
+        assert server.run(lambda service: service.replica.stats.digests_differing) == 1
     assert list(tmp_path.glob("past-*"))
 
 

@@ -17,9 +17,9 @@ from zkstore.summary import Summary
 class CountingMember(MemberOfThree):
     """A member whose replica has counted this."""
 
-    def __init__(self, server_id: int, mode: str, figures: Stats) -> None:
+    def __init__(self, server_id: int, mode: str, stats: Stats) -> None:
         super().__init__(server_id, mode)
-        self.member.replica.figures = figures
+        self.member.replica.stats = stats
         self.role_metrics = RoleMetrics(0)
 
     def counted(self, name: str) -> int:
@@ -35,7 +35,7 @@ def ensemble() -> Ensemble:
     client = ensemble.followers()[0].client()
     ensemble.settle()
     for node in ensemble.nodes.values():
-        node.replica.figures.reset()
+        node.replica.stats.reset()
     for number in range(40):
         client.send.create(b"/n%d" % number)
     ensemble.settle()
@@ -48,7 +48,7 @@ def test_the_leader_counts_the_txns_that_it_proposes_and_commits_and_learners_th
     """Dashboards add them up over all servers."""
     leads = ensemble.leader().server_id
     for server_id, node in ensemble.nodes.items():
-        member = CountingMember(server_id, "leader" if server_id == leads else "follower", node.replica.figures)
+        member = CountingMember(server_id, "leader" if server_id == leads else "follower", node.replica.stats)
         names = ("proposal_count", "commit_count", "learner_proposal_received_count", "learner_commit_received_count")
         counted = [member.counted(name) for name in names]
         assert counted == ([40, 40, 0, 0] if server_id == leads else [0, 0, 40, 40])
@@ -80,6 +80,6 @@ def test_mntr_has_a_leaders_figures_early_on_a_leader_and_as_zero_on_a_standalon
 
 def test_the_page_gets_the_figures_that_it_shows_with_the_values_of_mntr() -> None:
     server = RecordedServer()
-    figures = for_web_ui(server)
-    assert figures.keys() >= {"uptime", "watch_count", "history_used_bytes", "history_budget_bytes", "avg_fsynctime"}
-    assert figures.items() <= for_mntr(server).items()
+    stats = for_web_ui(server)
+    assert stats.keys() >= {"uptime", "watch_count", "history_used_bytes", "history_budget_bytes", "avg_fsynctime"}
+    assert stats.items() <= for_mntr(server).items()

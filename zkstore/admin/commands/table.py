@@ -66,25 +66,25 @@ def _connections(view: ServerView, _: CommandCall) -> Fields:
 
 def _by_port(view: ServerView, tell: Callable[[ConnectionStats], Fields]) -> Fields:
     return {
-        "connections": (tell(figures) for figures in view.connections() if not figures.is_secure),
-        "secure_connections": (tell(figures) for figures in view.connections() if figures.is_secure),
+        "connections": (tell(stats) for stats in view.connections() if not stats.is_secure),
+        "secure_connections": (tell(stats) for stats in view.connections() if stats.is_secure),
     }
 
 
-def _connection(figures: ConnectionStats) -> Fields:
+def _connection(stats: ConnectionStats) -> Fields:
     return {
-        "remote_socket_address": java_text.socket_address(figures.host, figures.port).removeprefix("/"),
-        "interest_ops": figures.interest,
-        "outstanding_requests": figures.queued,
-        "packets_received": figures.received,
-        "packets_sent": figures.sent,
+        "remote_socket_address": java_text.socket_address(stats.host, stats.port).removeprefix("/"),
+        "interest_ops": stats.interest,
+        "outstanding_requests": stats.queued,
+        "packets_received": stats.received,
+        "packets_sent": stats.sent,
     }
 
 
-def _connection_with_session(figures: ConnectionStats) -> Fields:
-    session = figures.session or _NO_SESSION
+def _connection_with_session(stats: ConnectionStats) -> Fields:
+    session = stats.session or _NO_SESSION
     return {
-        **_connection(figures),
+        **_connection(stats),
         "session_id": session.session_id,
         "last_operation": session.last_operation,
         "established": session.established_ms,
@@ -160,26 +160,26 @@ def _monitor(view: ServerView, _: CommandCall) -> Fields:
 
 
 def _server_stats(view: ServerView, _: CommandCall) -> Fields:
-    figures, sizes, metrics = view.overview(), view.directory_sizes(), for_mntr(view)
+    stats, sizes, metrics = view.overview(), view.directory_sizes(), for_mntr(view)
     responses = {f"{each}_buffer_size": metrics.get(f"{each}_client_response_size", -1) for each in _EXTREMES}
     return {
         "version": ZOOKEEPER_VERSION,
         "read_only": view.is_read_only(),
         "server_stats": {
-            "packets_sent": figures.sent,
-            "packets_received": figures.received,
+            "packets_sent": stats.sent,
+            "packets_received": stats.received,
             "fsync_threshold_exceed_count": 0,
             "client_response_stats": responses,
             "data_dir_size": sizes.data_bytes,
             "log_dir_size": sizes.log_bytes,
             "provider_null": False,
-            "server_state": figures.mode,
-            "last_processed_zxid": figures.zxid,
-            "outstanding_requests": figures.outstanding,
-            "avg_latency": float(figures.latency_avg_ms),
-            "max_latency": figures.latency_max_ms,
-            "min_latency": figures.latency_min_ms,
-            "num_alive_client_connections": figures.connections,
+            "server_state": stats.mode,
+            "last_processed_zxid": stats.zxid,
+            "outstanding_requests": stats.outstanding,
+            "avg_latency": float(stats.latency_avg_ms),
+            "max_latency": stats.latency_max_ms,
+            "min_latency": stats.latency_min_ms,
+            "num_alive_client_connections": stats.connections,
             "auth_failed_count": metrics.get("auth_failed_count", 0),
             "non_mtlsremote_conn_count": metrics.get("non_mtls_remote_conn_count", 0),
             "non_mtlslocal_conn_count": metrics.get("non_mtls_local_conn_count", 0),
@@ -187,7 +187,7 @@ def _server_stats(view: ServerView, _: CommandCall) -> Fields:
         },
         "client_response": responses,
         **ensemble.proposal_stats(view),
-        "node_count": figures.node_count,
+        "node_count": stats.node_count,
     }
 
 

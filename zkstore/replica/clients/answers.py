@@ -97,7 +97,7 @@ def _record_write_stats(
     connection.latency_total_ms += latency_ms
     if latency_ms > connection.latency_max_ms:
         connection.latency_max_ms = latency_ms
-    replica.figures.note_updates(1, latency_ms)
+    replica.stats.note_updates(1, latency_ms)
 
 
 def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: PendingSync) -> None:

@@ -33,7 +33,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     secret, because the Stat of every ephemeral znode contains its owner's.
     """
     settings = replica.settings
-    replica.figures.note_connect(connection, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
+    replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
     if not settings.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
         connection.end("too many connections at once (connection_throttle_tokens)")
         return
@@ -146,7 +146,7 @@ def _resume_local(
 def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
     for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
-        replica.figures.sessions_expired += 1
+        replica.stats.sessions_expired += 1
         replica.local_sessions.remove(session_id)
         connection = replica.by_session.get(session_id)
         if connection is not None:

@@ -29,7 +29,7 @@ def reject_if_forbidden(
         return False
     if code:
         connection.reply(xid, 0, code, b"")
-        replica.figures.operations[opcode] += 1
+        replica.stats.operations[opcode] += 1
         if replica.audit is not None:
             refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0, (), (code, b""), request=data[start:stop])
             replica.audit([refused])

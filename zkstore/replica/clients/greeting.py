@@ -107,8 +107,8 @@ def _frame_limit(replica: ReplicaState) -> int:
 
 def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
     connection.received += 1
-    replica.figures.received += 1
-    replica.figures.handshake_packets += 1
+    replica.stats.received += 1
+    replica.stats.handshake_packets += 1
 
 
 def frame_length_error(length: int, frame_bytes_max: int) -> str:

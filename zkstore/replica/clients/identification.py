@@ -75,7 +75,7 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         proved = verify_credential(settings, packet.scheme or "", packet.credential, connection.identities[0])
         add_identities(replica, connection, proved)
     except AuthFailedError as error:
-        replica.figures.auth_failures += 1
+        replica.stats.auth_failures += 1
         connection.reply(xid, 0, error.code, b"")
         connection.end(f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}")
         return
@@ -90,7 +90,7 @@ def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xi
     names = replica.settings.ensemble_names
     is_compared = bool(name and names)
     is_wrong = is_compared and name.decode("utf-8", "replace") not in names
-    replica.figures.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
+    replica.stats.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
     if is_wrong:
         # Close without a reply, which would stop the client from trying other servers.
         connection.end(f"the client expects an ensemble named {quoted(name)}")
@@ -118,7 +118,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         if login.user is not None:
             add_identities(replica, connection, acls.sasl_identities(login.user, settings.super_users))
     except AuthFailedError as error:
-        replica.figures.auth_failures += 1
+        replica.stats.auth_failures += 1
         connection.sasl = None
         is_required = "sasl" in replica.settings.required_schemes
         if settings.admits_failed and not is_required:

@@ -71,7 +71,7 @@ class RequestThrottle:
 
     def enqueue(self, connection: ClientConnection) -> None:
         """Queue one request of this connection."""
-        self._replica.figures.requests_queued += 1
+        self._replica.stats.requests_queued += 1
         self.queue.enqueue(connection, self._replica.now_ms)
 
     def serve(self, replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
@@ -110,7 +110,7 @@ class RequestThrottle:
     def _admit(self, connection: ClientConnection, waited_ms: int) -> None:
         """Execute the connection's oldest queued request, or refuse it if it has waited too long."""
         replica, request_limits = self._replica, self.queue.limits
-        replica.figures.throttle_wait_ms.add(waited_ms)
+        replica.stats.throttle_wait_ms.add(waited_ms)
         frame = connection.throttled.pop(0)
         connection.throttled_bytes -= len(frame)
         if connection.state != ConnectionState.SERVING:
@@ -123,10 +123,10 @@ class RequestThrottle:
             return
         _, xid, opcode = _HEAD.unpack_from(frame)
         if opcode != Opcode.CLOSE_SESSION and request_limits.drops_stale and waited_ms > connection.timeout_ms:
-            replica.figures.requests_dropped += 1
+            replica.stats.requests_dropped += 1
             connection.end(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
         elif opcode not in _NEVER_REFUSED and 0 < request_limits.wait_ms_max < waited_ms:
-            replica.figures.requests_throttled += 1
+            replica.stats.requests_throttled += 1
             self._refuse(connection, xid)
         else:
             rest = connection.inbox

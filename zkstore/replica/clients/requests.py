@@ -151,7 +151,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         else:
             (length,), path_length = unpack_int32(data, offset), -1
         if not 8 <= length <= frame_max:
-            replica.figures.large_requests += length > frame_max
+            replica.stats.large_requests += length > frame_max
             frame_error = frame_length_error(length, frame_max)
             break
         stop = offset + 4 + length
@@ -200,7 +200,7 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
                 sets += 1
                 waiting.append(role.propose_set(connection, xid, data, start, stop, path_length))
             else:
-                replica.figures.operations[opcode] += 1
+                replica.stats.operations[opcode] += 1
                 waiting.append(role.propose_create(connection, xid, opcode, data, start, stop, path_length))
             if (
                 count > 1
@@ -239,9 +239,9 @@ def serve(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         connection.account_memory()
     if count:
         connection.received += count
-        replica.figures.received += count
+        replica.stats.received += count
         if sets:
-            replica.figures.operations[_SET_DATA] += sets
+            replica.stats.operations[_SET_DATA] += sets
         connection.last_opcode = opcode
         if xid >= 0:
             connection.last_xid = xid
@@ -270,7 +270,7 @@ def _execute(
     replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, data: bytes, start: int, stop: int
 ) -> None:
     """Execute one request by the general path. Its body is data[start:stop]."""
-    operations = replica.figures.operations
+    operations = replica.stats.operations
     operations[opcode if opcode in operations else _UNKNOWN] += 1
     if opcode == _PING:
         connection.reply(XID_PING, replica.tree.zxid, 0, b"")

@@ -324,7 +324,7 @@ class LeaderRole:
 
     def _count_quota_refusal(self, refusal: RequestError) -> None:
         if isinstance(refusal, QuotaExceededError) and refusal.path is not None:
-            self.replica.figures.note_quota(refusal.path)
+            self.replica.stats.note_quota(refusal.path)
 
     def propose_set(
         self, requester: Requester, xid: int, data: bytes, start: int, stop: int, path_length: int
@@ -521,7 +521,7 @@ class LeaderRole:
             notes=self.origins.take_records() if self.origins.notes else (),
         )
         self._sealed_zxid = sealed.last_zxid
-        replica.figures.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
+        replica.stats.note_sealed(len(proposals), len(sealed.data), replica.now_ms - proposals[0].started_ms)
         if self.origins.is_repeat_due(len(sealed.data)):
             self._log_all_origins()
         self.claims = _claims_of(proposals) if self._has_remote else _NO_CLAIMS
@@ -650,7 +650,7 @@ class LeaderRole:
             else:
                 self._ensemble.relay(link, answer)
         elif isinstance(message, Revalidate):
-            self.replica.figures.sessions_revalidated += 1
+            self.replica.stats.sessions_revalidated += 1
             self._revalidate_for_learner(link, server_id, message)
         else:
             raise PeerMessageError(f"a leader does not accept {type(message).__name__}")
@@ -798,7 +798,7 @@ class LeaderRole:
         """Close a bounded number of sessions that have timed out."""
         replica = self.replica
         for session_id in replica.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
-            replica.figures.sessions_expired += 1
+            replica.stats.sessions_expired += 1
             self.close_session(session_id)
 
     def close_session(self, session_id: int) -> None:

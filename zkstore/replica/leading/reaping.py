@@ -45,7 +45,7 @@ class Reaper:
             if owner is None or path in replica.tree.children or not _is_due(replica, path, owner):
                 continue
             if self._reap(path):
-                replica.figures.ttl_reaped += owner != CONTAINER_OWNER
+                replica.stats.ttl_reaped += owner != CONTAINER_OWNER
             self._left -= 1
             if not self._left:
                 self._paths = iter(())

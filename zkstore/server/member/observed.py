@@ -381,7 +381,7 @@ class ApachePeers:
         if self._differs:
             self._differs = False
             await in_thread(self._log_differences, arrival)
-            self._compared_at_snapshot = self._replica.figures.digests_compared
+            self._compared_at_snapshot = self._replica.stats.digests_compared
         self._checkpoints.expect(arrival.tree)
         if self._link is not None:
             member, link = self._member, self._link
@@ -436,7 +436,7 @@ class ApachePeers:
     def _on_digest_mismatch(self, difference: Difference) -> None:
         zxid, txn = difference
         # This is the first comparison since the leader's own snapshot arrived.
-        if self._replica.figures.digests_compared == self._compared_at_snapshot + 1:
+        if self._replica.stats.digests_compared == self._compared_at_snapshot + 1:
             logger.error("the digest that the leader sends with txn %#x does not match the leader's own tree", zxid)
             return
         self._differs = True

@@ -38,7 +38,7 @@ class Scrape:
         self.member = view.member
         self.replica = replica = view.member.replica
         self.tree = replica.tree
-        self.requests = replica.figures
+        self.requests = replica.stats
         self.now_ms = replica.now_ms
         self.uptime_ms = replica.now_ms - view.started_ms
         self.leads = self.overview.mode in ("leader", "standalone")

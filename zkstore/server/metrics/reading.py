@@ -53,17 +53,17 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
     """Return all metrics by name, without the `zk_` prefix. Those that name znodes are omitted: mntr is public."""
     server = Scrape(view)
     mode = server.overview.mode
-    figures: dict[str, str | int | float] = {"version": ZOOKEEPER_VERSION, "server_state": mode}
+    stats: dict[str, str | int | float] = {"version": ZOOKEEPER_VERSION, "server_state": mode}
     if server.ensemble is not None:
-        figures["peer_state"] = f"{_PEER_STATES[mode]} - broadcast"
+        stats["peer_state"] = f"{_PEER_STATES[mode]} - broadcast"
         if mode == "observer":
-            figures["observer_master_id"] = server.ensemble.leader_id
+            stats["observer_master_id"] = server.ensemble.leader_id
     for name, number in _placed_lines(server, 1):
-        figures.setdefault(name, number)
+        stats.setdefault(name, number)
     for metric, values in measured(server, (metric for metric in _ALL if not metric.names_znodes)):
         for name, number in _lines(metric, values, server.now_ms):
-            figures.setdefault(name, number)
-    return figures
+            stats.setdefault(name, number)
+    return stats
 
 
 def for_web_ui(view: ServerView) -> dict[str, int | float]:
