@@ -222,7 +222,7 @@ class AcceptingContext(_Context):
 
     def step(self, token: bytes) -> bytes:
         """Process the client's token, and return the token to send back."""
-        answer, name = _Buffer(), _Handle("gss_release_name")
+        response, name = _Buffer(), _Handle("gss_release_name")
         outcome = _call(
             "gss_accept_sec_context",
             byref(self._handle.pointer),
@@ -231,12 +231,12 @@ class AcceptingContext(_Context):
             None,
             byref(name.pointer),
             None,
-            byref(answer),
+            byref(response),
             None,
             None,
             None,
         )
-        reply = _take_buffer(answer)
+        reply = _take_buffer(response)
         self.is_complete = not outcome & _CONTINUE_NEEDED
         if self.is_complete:
             self.initiator = _display_name(name)

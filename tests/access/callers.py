@@ -130,9 +130,9 @@ class Caller:
             self.headers["Authorization"] = f"Bearer {self.target.token}"
         for password in self.passwords:
             user, _, secret = password.partition(":")
-            answer = self.post("/api/login", {"scheme": "digest", "user": user, "password": secret})
-            assert answer.status == 200, answer
-            self.headers["Cookie"] = answer.cookie
+            response = self.post("/api/login", {"scheme": "digest", "user": user, "password": secret})
+            assert response.status == 200, response
+            self.headers["Cookie"] = response.cookie
             self.headers["Authorization"] = f"Basic {base64.b64encode(password.encode()).decode()}"
         return self
 

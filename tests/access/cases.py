@@ -96,10 +96,10 @@ def _takeover(caller: Caller) -> Iterable[bool]:
 # --- over HTTP ------------------------------------------------------------------------------------
 
 
-def _allowed(answer: Answer, *passed: int) -> bool:
+def _allowed(response: Answer, *passed: int) -> bool:
     """Anything but a plain yes or no is a fault."""
-    assert answer.status in (200, 401, 403, *passed), answer
-    return answer.status not in (401, 403)
+    assert response.status in (200, 401, 403, *passed), response
+    return response.status not in (401, 403)
 
 
 def _get(*paths: str) -> Attempt:

@@ -122,8 +122,8 @@ def test_an_observer_of_apaches_servers_keeps_to_the_table(
 @pytest.mark.parametrize(("who", "status"), [("stranger", 403), ("local", 200)])
 def test_only_a_proven_caller_passes_as_a_loopback_address(target: Target, who: str, status: int) -> None:
     target.arrange(lambda client: client.set_acl("/", (Acl(ALL, "ip", "127.0.0.1"),)))
-    answer = Caller.direct(who, target).post("/commands/shed_connections", {"percentage": 0}, {"Authorization": "ip"})
-    assert answer.status == status
+    response = Caller.direct(who, target).post("/commands/shed_connections", {"percentage": 0}, {"Authorization": "ip"})
+    assert response.status == status
 
 
 def test_the_live_stream_tells_a_stranger_nothing_of_a_closed_znodes_end(target: Target) -> None:

@@ -53,9 +53,9 @@ class OpenServer:
         self.arrange(lambda client: client.set_acl("/app", ALICE))
 
     def snapshot(self) -> bytes:
-        answer = self.ask("/commands/snapshot", who=SUPER)
-        assert answer.status == 200
-        return answer.body
+        response = self.ask("/commands/snapshot", who=SUPER)
+        assert response.status == 200
+        return response.body
 
     def transfers(self, who: str, snapshot: bytes) -> list[int]:
         return [

@@ -174,8 +174,8 @@ def test_every_word_is_tested() -> None:
 
 @pytest.mark.parametrize("word", RECORDED)
 def test_a_word_is_answered_as_apache_does(word: bytes) -> None:
-    answer = ask(word)
-    assert answer == RECORDED[word] or (word == b"mntr" and answer.startswith(RECORDED[word]))
+    reply = ask(word)
+    assert reply == RECORDED[word] or (word == b"mntr" and reply.startswith(RECORDED[word]))
 
 
 def test_mntr_prints_whole_numbers_and_averages_as_java_does() -> None:

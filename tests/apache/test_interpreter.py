@@ -150,7 +150,7 @@ def test_what_no_leader_could_read_is_answered_in_its_turn() -> None:
     client.request(Opcode.CREATE, b"\0\0\0\5/")
     client.send.create(b"/after")
     observation.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, MarshallingError.code, 0]
+    assert [reply.code for reply in client.answers()] == [0, MarshallingError.code, 0]
     check_same(observation, ensemble)
 
 

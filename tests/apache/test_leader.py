@@ -146,9 +146,9 @@ class Client:
         """The txn by which the leader answers."""
         self.cxid += 1
         data = packets.request(SESSION, self.cxid, opcode, body)
-        *_, answer = exchanged(self.leader, Packet(packets.REQUEST, -1, data, identities))
-        assert answer.kind == packets.INFORM and answer.data is not None
-        translated = translate(answer.data)
+        *_, reply = exchanged(self.leader, Packet(packets.REQUEST, -1, data, identities))
+        assert reply.kind == packets.INFORM and reply.data is not None
+        translated = translate(reply.data)
         assert (translated.session_id, translated.cxid) == (SESSION, self.cxid)
         return translated.txn
 
@@ -194,8 +194,8 @@ def test_a_session_belongs_to_the_server_that_its_client_is_at(ensemble: Ensembl
     joined(after, ensemble.zxid)
     exchanged(after, Packet(packets.ACK, ensemble.epoch << 32))
     for session_id, is_valid in ((SESSION, True), (0, False)):
-        (answer,) = exchanged(after, Packet(packets.REVALIDATE, -1, packets.revalidation(session_id, 30_000)))
-        assert packets.validity(answer.data) == (session_id, is_valid)
+        (reply,) = exchanged(after, Packet(packets.REVALIDATE, -1, packets.revalidation(session_id, 30_000)))
+        assert packets.validity(reply.data) == (session_id, is_valid)
     moved = before.ask(Opcode.DELETE, records.DeleteRequest(b"/gone", -1).encode())
     assert isinstance(moved, txns.ErrorTxn) and moved.code == -118
     ensemble.expire(SESSION)
@@ -207,8 +207,8 @@ def test_sync_and_pings_are_answered_behind_what_was_written_before(ensemble: En
     leader = Client(ensemble).leader
     ensemble.run(2)
     data = packets.request(SESSION, 9, Opcode.SYNC, records.PathRequest(b"/").encode())
-    answers = exchanged(leader, Packet(packets.REQUEST, -1, data, ()))
-    assert [packet.kind for packet in answers] == [packets.INFORM, packets.INFORM, packets.SYNC]
+    replies = exchanged(leader, Packet(packets.REQUEST, -1, data, ()))
+    assert [packet.kind for packet in replies] == [packets.INFORM, packets.INFORM, packets.SYNC]
     leader.ping()
     assert exchanged(leader) == [Packet(packets.PING, ensemble.zxid)]
     exchanged(leader, Packet(packets.PING, ensemble.zxid, packets.touched_sessions([(SESSION, 30_000)])))

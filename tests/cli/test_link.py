@@ -20,8 +20,8 @@ def test_the_link_and_its_token_are_those_of_the_last_start(tmp_path: Path, caps
         return capsys.readouterr().out.strip()
 
     def is_super(address: str, token: str) -> bool:
-        with urlopen(Request(f"{address}api/about", headers={"Authorization": f"Bearer {token}"})) as answer:
-            return json.load(answer)["is_super"]
+        with urlopen(Request(f"{address}api/about", headers={"Authorization": f"Bearer {token}"})) as reply:
+            return json.load(reply)["is_super"]
 
     place = ("--data-dir", str(tmp_path))
     with Server(tmp_path, admin_port=0) as server:

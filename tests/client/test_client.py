@@ -195,11 +195,11 @@ async def client_and_server(server: Any, connect: Callable[..., Client], nursery
 @pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS.keys())
 async def test_an_operation_is_asked_and_answered(client_and_server: Any, operation: Any) -> None:
     client, connection = client_and_server
-    call, opcode, request, answer, result = operation
+    call, opcode, request, reply, result = operation
     asked: list[Any] = []
 
     async def serve() -> None:
-        asked.append(await connection.answer(answer))
+        asked.append(await connection.answer(reply))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve)
@@ -312,9 +312,9 @@ async def test_a_watch_that_is_set_while_others_of_its_path_are_removed_stays(cl
         removal, *_ = await connection.request()
         nursery.start_soon(partial(client.get, "/a", watch=new))
         read, *_ = await connection.request()
-        answers = (ReplyHeader(removal, 1, 0).encode(), ReplyHeader(read, 1, 0).encode())
+        replies = (ReplyHeader(removal, 1, 0).encode(), ReplyHeader(read, 1, 0).encode())
         await connection.stream.send_all(
-            jute.buffer(answers[0]) + jute.buffer(answers[1] + DataResponse(b"1", STAT).encode())
+            jute.buffer(replies[0]) + jute.buffer(replies[1] + DataResponse(b"1", STAT).encode())
         )
     await connection.event(3, b"/app/a")
     assert (await old.receive()).type is EventType.PERSISTENT_WATCH_REMOVED

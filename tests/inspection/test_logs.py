@@ -30,8 +30,8 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     for _ in range(3):
         log.append(history.fill(1, BIG))
     overtaken = before[:300_000] + journal.read(log.path / "journal")[300_000:]
-    answers, read = [overtaken], journal.read
-    monkeypatch.setattr(journal, "read", lambda path: answers.pop() if answers else read(path))
+    replies, read = [overtaken], journal.read
+    monkeypatch.setattr(journal, "read", lambda path: replies.pop() if replies else read(path))
     stored = StoredLog(tmp_path)
     assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 3)
     stored.close()

@@ -70,11 +70,11 @@ def demand_hidden(hosts: str, port: int, then: int, directory: Path) -> None:
         assert LEAKED not in text and "secret-name" not in text and "Traceback" not in text
     with RawClient(port) as client:
         client.hello()
-        answers = []
+        replies = []
         for xid, after in enumerate((None, b"/", b"/closed", b"/parent", b"/parent/secret-name", b"/zookeeper"), 1):
             reply = client.ask(request(xid, HISTORY, HistoryRequest(Kind.SLICE, then, after=after).encode()))
-            answers.append((reply.code, reply.body))
-        assert set(answers) == {(NoAuthError.code, msgpack.packb("/"))}
+            replies.append((reply.code, reply.body))
+        assert set(replies) == {(NoAuthError.code, msgpack.packb("/"))}
         for xid, after_zxid in ((9, 0), (10, then)):  # a restored server knows nothing of what came before the backup
             reply = client.ask(request(xid, HISTORY, HistoryRequest(Kind.EVENTS, after_zxid).encode()))
             assert reply.code == 0 or after_zxid == 0

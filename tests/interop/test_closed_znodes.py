@@ -37,8 +37,8 @@ def test_watches_that_are_set_again_tell_nothing_until_a_reader_logs_in(
         body = watches.encode() if opcode == Opcode.SET_WATCHES else SetWatches2(*watches, (path,), (path,)).encode()
         with RawClient(lasting_server.port) as client:
             client.hello()
-            answer = client.ask(request(XID_SET_WATCHES, opcode, body))
-            assert (answer.xid, answer.code) == (XID_SET_WATCHES, 0)
+            response = client.ask(request(XID_SET_WATCHES, opcode, body))
+            assert (response.xid, response.code) == (XID_SET_WATCHES, 0)
             assert client.ask(check).code == 0
             assert NumberResponse.decode(Reader(client.ask(count).body)).number == 1
 

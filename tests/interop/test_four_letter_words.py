@@ -31,10 +31,10 @@ def test_kazoo_asks(lasting_server: ServerProcess, connect: Connect) -> None:
 
 @pytest.mark.parametrize("word", WORDS)
 def test_every_word_is_answered_and_the_connection_closed(lasting_server: ServerProcess, word: str) -> None:
-    answer = lasting_server.ask(word.encode())
-    assert answer
-    assert b"whitelist" not in answer
-    assert b"not currently serving" not in answer
+    reply = lasting_server.ask(word.encode())
+    assert reply
+    assert b"whitelist" not in reply
+    assert b"not currently serving" not in reply
 
 
 def test_a_newline_after_the_word_and_a_half_closed_socket_change_nothing(lasting_server: ServerProcess) -> None:
@@ -54,8 +54,8 @@ def test_a_large_answer_reaches_a_half_closed_socket_as_a_whole(
     with socket.create_connection(("127.0.0.1", lasting_server.port), DEADLINE_S) as asking:
         asking.sendall(b"wchc\n")
         asking.shutdown(socket.SHUT_WR)
-        answer = b"".join(iter(partial(asking.recv, 65536), b""))
-    assert answer.count(b"x" * 200) == 3000
+        reply = b"".join(iter(partial(asking.recv, 65536), b""))
+    assert reply.count(b"x" * 200) == 3000
 
 
 @pytest.mark.skipif(shutil.which("nc") is None, reason="there is no nc here")

@@ -124,7 +124,7 @@ def test_cli_mt_goes_through_its_commands(lasting_server: ServerProcess, root: s
         missing(f"{CLI_MT} is not here; Debian's package `zookeeper-bin` has it")
     with OpenShell(["sh", "-c", f"exec {CLI_MT} -h {lasting_server.hosts} 2>&1"]) as shell:
         shell.wait_for("CONNECTED_STATE")
-        for line, answer in (
+        for line, reply in (
             (f"create {root}/a", f"name = {root}/a"),
             (f"create +e {root}/e", f"name = {root}/e"),
             (f"create2 +s {root}/s-", f"name = {root}/s-0000000002"),
@@ -144,7 +144,7 @@ def test_cli_mt_goes_through_its_commands(lasting_server: ServerProcess, root: s
             ("quit", "Quitting..."),
         ):
             shell.type(line)
-            shell.wait_for(answer)
+            shell.wait_for(reply)
 
 
 # --- programs that go through the same steps --------------------------------------------------------

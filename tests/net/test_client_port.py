@@ -241,8 +241,8 @@ def test_an_answer_that_does_not_fit_is_sent_as_the_client_reads(world: World) -
 
 @pytest.mark.own_process
 def test_a_long_answer_is_not_copied_with_each_part_that_a_slow_client_reads(world: World) -> None:
-    answer = bytes(8 << 20)
-    world.replica.words[b"dump"] = lambda connection, following: answer
+    reply = bytes(8 << 20)
+    world.replica.words[b"dump"] = lambda connection, following: reply
     caller = world.call(receive_buffer=8192)
     caller.say(b"dump")
     [sock] = world.port.clients.values()
@@ -555,8 +555,8 @@ def test_a_half_closed_client_gets_the_answer_to_its_word(world: World) -> None:
 
 
 def test_a_half_closed_client_gets_a_long_answer_whole_however_slowly_it_reads(world: World) -> None:
-    answer = bytes(range(256)) * 40_000
-    world.replica.words[b"dump"] = lambda connection, following: answer
+    reply = bytes(range(256)) * 40_000
+    world.replica.words[b"dump"] = lambda connection, following: reply
     caller = world.call(receive_buffer=8192)
     caller.say(b"dump")
     caller.socket.shutdown(socket.SHUT_WR)
@@ -567,7 +567,7 @@ def test_a_half_closed_client_gets_a_long_answer_whole_however_slowly_it_reads(w
         received += caller.read(1 << 17)
     caller.socket.setblocking(True)
     received += b"".join(iter(caller.read, b""))
-    assert received == answer
+    assert received == reply
 
 
 def test_a_half_closed_client_gets_the_answers_to_all_that_it_asked(world: World) -> None:
@@ -580,8 +580,8 @@ def test_a_half_closed_client_gets_the_answers_to_all_that_it_asked(world: World
     for _ in range(3):
         world.turn()
         world.finish_disk()
-    _, *answers = caller.frames()
-    assert [struct.unpack_from(">i", answer) for answer in answers] == [(1,), (2,), (3,)]
+    _, *replies = caller.frames()
+    assert [struct.unpack_from(">i", reply) for reply in replies] == [(1,), (2,), (3,)]
     assert world.port.clients == {}
     assert not world.replica.tree.sessions
 

@@ -55,9 +55,9 @@ def test_the_script_has_every_module_once_after_those_that_it_imports() -> None:
         )
 
 
-def _answer(path: str, answers: dict[str, bytes], **headers: str) -> Response:
+def _answer(path: str, responses: dict[str, bytes], **headers: str) -> Response:
     async def first_answers(_: Request) -> dict[str, bytes]:
-        return answers
+        return responses
 
     routes = {route.path: route for route in web_page.routes(first_answers)}
     named = {name.replace("_", "-"): text for name, text in headers.items()}
@@ -70,10 +70,10 @@ def _text(response: Response) -> str:
 
 
 def test_the_page_brings_its_first_answers_as_data_that_no_value_can_end() -> None:
-    answer = {"path": "/</script><script>alert(1)</script>"}
-    text = _text(_answer("/", {"/api/znode?path=%2F": json.dumps(answer).encode()}))
+    response = {"path": "/</script><script>alert(1)</script>"}
+    text = _text(_answer("/", {"/api/znode?path=%2F": json.dumps(response).encode()}))
     data = text.partition('<script type="application/json" id="answers">')[2].partition("</script>")[0]
-    assert json.loads(data) == {"/api/znode?path=%2F": answer}
+    assert json.loads(data) == {"/api/znode?path=%2F": response}
 
 
 def test_the_first_rows_of_the_tree_are_markup_and_their_names_are_text() -> None:
@@ -95,8 +95,8 @@ def test_a_dark_page_is_not_light_at_first() -> None:
 @pytest.mark.parametrize("path", ["/", "/web/page.js"])
 def test_packed_and_plain_it_is_the_same(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "token_urlsafe", lambda _: "nonce")
-    answers = {"/api/about": b'{"name": "\xc3\xa4"}'}
-    plain, packed = _answer(path, answers), _answer(path, answers, accept_encoding="gzip, br")
+    responses = {"/api/about": b'{"name": "\xc3\xa4"}'}
+    plain, packed = _answer(path, responses), _answer(path, responses, accept_encoding="gzip, br")
     assert packed.headers["Content-Encoding"] == "gzip"
     assert gzip.decompress(packed.content) == plain.content  # type: ignore[arg-type]
 

@@ -15,8 +15,8 @@ pytestmark = pytest.mark.trio
 CLOSED = (Acl(31, "ip", "192.0.2.99"),)
 
 
-def states(answer: Any) -> list[tuple[str | None, str]]:
-    return [(row.get("name"), row["state"]) for row in answer["use"]["rows"]]
+def states(response: Any) -> list[tuple[str | None, str]]:
+    return [(row.get("name"), row["state"]) for row in response["use"]["rows"]]
 
 
 async def test_each_visitor_sees_of_a_line_what_it_sees_of_its_znodes(tmp_path: Path) -> None:

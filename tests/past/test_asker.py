@@ -36,9 +36,9 @@ def znode(czxid: int, acl: tuple[Acl, ...], data: bytes = b"") -> bytes:
 ZNODES = some.builds(znode, ZXIDS, ACLS)
 
 
-def may_read(asker: HistoryAccess, record: bytes) -> bool:
+def may_read(access: HistoryAccess, record: bytes) -> bool:
     """As a server decides it of a znode that is there."""
-    return asker.skips_acls or acls.allows(records.acl_of(record), acls.READ, asker.identities)
+    return access.skips_acls or acls.allows(records.acl_of(record), acls.READ, access.identities)
 
 
 @given(ASKERS, ZXIDS, ZNODES | some.none(), ZNODES | some.none())

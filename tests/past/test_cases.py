@@ -68,9 +68,9 @@ async def ways_of(who: str, directory: Path) -> AsyncIterator[Ways]:
         yield Ways(client, browser, live.client)
 
 
-async def outcome(answer: Awaitable[Any]) -> Any:
+async def outcome(reply: Awaitable[Any]) -> Any:
     try:
-        return await answer
+        return await reply
     except RequestError as error:
         return error.name
 
@@ -158,7 +158,7 @@ async def test_a_name_is_shown_by_the_acls_of_its_parent(
         await writer.set("/app/dir/child", b"2")
         await writer.set_acl("/app/dir", now)
 
-        answers = {
+        replies = {
             "children_at": await outcome(ways.client.history.children_at("/app/dir", zxid)),
             "events": await ways.events("/app"),
             "children": (await ask("children", path="/app/dir", at=at)).get("rows"),
@@ -169,7 +169,7 @@ async def test_a_name_is_shown_by_the_acls_of_its_parent(
             "undo since": await ask("plan", what="since", path="/app", at=at),
             "undo a txn": await ask("plan", what="txn", at=hex(zxid + 1)),
         }
-        shows = {way: "child'" in str(answer).replace('"', "'") for way, answer in answers.items()}
+        shows = {way: "child'" in str(reply).replace('"', "'") for way, reply in replies.items()}
         assert shows == dict.fromkeys(shows, is_named)
         # A caller that knows the name needs no right to the parent, as with getData.
         assert (await ways.client.history.get_at("/app/dir/child", zxid))[0] == b"1"
@@ -195,13 +195,13 @@ async def test_a_digest_in_a_past_acl_is_shown_to_admins_of_then_and_now(
         zxid = await ways.moment()
         await ways.writer.set_acl("/app/key", now)
 
-        answers = {
+        replies = {
             "copy": await outcome(ways.copy(zxid)),
             "znode": await ways.browser.ask("znode", path="/app/key", at=hex(zxid)),
             "export": await ways.export("/app", hex(zxid)),
             "undo": await ways.browser.ask("plan", what="since", path="/app", at=hex(zxid)),
         }
-        shows = {way: HASH in str(answer) for way, answer in answers.items()}
+        shows = {way: HASH in str(reply) for way, reply in replies.items()}
         assert shows == dict.fromkeys(shows, is_shown)
 
 

@@ -62,8 +62,8 @@ def test_the_past_tells_what_a_watch_of_everything_told(world: World) -> None:
 
 def heard(world: World, after: int, before: dict[bytes, bytes], path: bytes = b"/") -> list[tuple[int, bytes]]:
     """What somebody from here is told; `before` are records as they were where the log begins."""
-    asker = HistoryAccess((ip_identity("127.0.0.1"),))
-    hearing = walk.ForwardEventFilter(asker, path, world.tree.records.get, before.get)
+    access = HistoryAccess((ip_identity("127.0.0.1"),))
+    hearing = walk.ForwardEventFilter(access, path, world.tree.records.get, before.get)
     found, _, _ = walk.events(world.segments, after, world.tree.zxid, path, hearing, 1 << 20)
     return [(kind, path) for _, _, kind, path in found]
 

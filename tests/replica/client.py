@@ -338,16 +338,16 @@ class Client(Verbs[Answer]):
         assert not before, f"nobody took {before}"
         xid = self.request(opcode, body)
         self.world.run_disk()
-        (answer,) = self.answers()
-        assert answer.xid == xid
-        return answer
+        (reply,) = self.answers()
+        assert reply.xid == xid
+        return reply
 
     def add_auth(self, scheme: str, credential: bytes | None) -> int:
         """The code that an auth packet is answered with."""
         self.request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), xid=XID_AUTH)
-        (answer,) = self.answers()
-        assert (answer.xid, answer.zxid, answer.body) == (XID_AUTH, 0, b"")
-        return answer.code
+        (reply,) = self.answers()
+        assert (reply.xid, reply.zxid, reply.body) == (XID_AUTH, 0, b"")
+        return reply.code
 
     def stat(self, path: bytes) -> Stat:
         """Of a znode that exists."""
@@ -356,5 +356,5 @@ class Client(Verbs[Answer]):
     def children2(self, path: bytes) -> Children2Response:
         return Children2Response.decode(Reader(self.get_children2(path).body))
 
-    def created2(self, answer: Answer) -> CreatedResponse:
-        return CreatedResponse.decode(Reader(answer.body))
+    def created2(self, reply: Answer) -> CreatedResponse:
+        return CreatedResponse.decode(Reader(reply.body))

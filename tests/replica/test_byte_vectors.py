@@ -44,9 +44,9 @@ def exchange(replica: Replica, connection: ClientConnection, request: str) -> st
     while sealed := leading.next_segment():
         replica.commit_to(sealed.last_zxid)
         replica.resume_clients()
-    answer = b"".join(connection.out).hex()
+    reply = b"".join(connection.out).hex()
     connection.out.clear()
-    return answer
+    return reply
 
 
 def plain(text: str) -> str:
@@ -54,7 +54,7 @@ def plain(text: str) -> str:
 
 
 def test_a_session_goes_as_recorded(replica: Replica, connection: ClientConnection) -> None:
-    for request, answer in (
+    for request, reply in (
         (CONNECT, CONNECTED),
         ("0000000f 00000001 00000003 00000002 2f61 01", "00000010 00000001 0000000000000001 ffffff9b"),
         (
@@ -72,7 +72,7 @@ def test_a_session_goes_as_recorded(replica: Replica, connection: ClientConnecti
         ),
         ("00000008 00000003 fffffff5", "00000010 00000003 0000000000000004 00000000"),
     ):
-        assert exchange(replica, connection, request) == plain(answer)
+        assert exchange(replica, connection, request) == plain(reply)
 
 
 def test_an_unknown_session_is_refused_as_recorded(replica: Replica, connection: ClientConnection) -> None:

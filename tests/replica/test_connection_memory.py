@@ -182,8 +182,8 @@ def test_a_watch_that_is_refused_gets_system_error_and_is_not_set(world: World) 
         taken += 1
     assert {client.exists(b"/more-%d" % number, watch=True).code for number in range(100)} == {SYSTEM_ERROR}
     path = b"/long"
-    answers = [client.get_data(path, watch=True), client.get_children(path, watch=True), client.add_watch(path, 0)]
-    assert [answer.code for answer in answers] == [SYSTEM_ERROR] * 3
+    replies = [client.get_data(path, watch=True), client.get_children(path, watch=True), client.add_watch(path, 0)]
+    assert [reply.code for reply in replies] == [SYSTEM_ERROR] * 3
     assert world.replica.watches.watch_count == taken
     assert [client.get_data(path).code, client.create(b"/new").code] == [OK, OK]
     (notice,) = world.replica.notices
@@ -220,7 +220,7 @@ def test_a_mirror_without_memory_is_throttled_and_opens_when_there_is_room_again
     other.create(b"/quiet")
     fill_with_watches(client)
     xid = client.request(MIRROR, opening(1, b"/quiet"))
-    assert [(answer.xid, answer.code) for answer in client.answers()] == [(xid, THROTTLED)]
+    assert [(reply.xid, reply.code) for reply in client.answers()] == [(xid, THROTTLED)]
     assert not world.replica.mirrors.streams
     other.request(MIRROR, opening(1, b"/quiet"))
     assert list(world.replica.mirrors.streams) == [b"/quiet"]
@@ -238,7 +238,7 @@ def test_a_value_or_a_listing_that_waits_for_many_clients_counts_once(world: Wor
     for client in clients:
         client.send.get_data(b"/long")
         client.send.get_children2(b"/p")
-    assert [[answer.code for answer in client.answers()] for client in clients] == [[OK, OK]] * 60
+    assert [[reply.code for reply in client.answers()] for client in clients] == [[OK, OK]] * 60
 
 
 def test_the_answers_of_an_ended_connection_count_until_its_socket_is_closed(world: World) -> None:

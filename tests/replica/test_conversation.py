@@ -34,8 +34,8 @@ def test_reads_after_own_writes_wait_and_see_exactly_their_state(client: Client)
     ]
     assert client.answers() == []
     client.world.run_disk()
-    first, read_1, second, read_2, read_2_again = answers = client.answers()
-    assert [answer.xid for answer in answers] == sent
+    first, read_1, second, read_2, read_2_again = replies = client.answers()
+    assert [reply.xid for reply in replies] == sent
     assert (read_1.data, read_1.zxid, read_1.stat) == (b"1", first.zxid, first.stat)
     assert (read_2.data, read_2.zxid, read_2.stat) == (b"2", second.zxid, second.stat)
     assert read_2_again.data == b"2"
@@ -51,7 +51,7 @@ def test_a_read_between_creates_sees_the_parent_as_it_is_then(client: Client, da
         client.send.exists(b"/p")
         client.send.exists(b"/p/%d" % number)
     client.world.run_disk()
-    stats = [answer.stat for answer in client.answers() if len(answer.body) == STAT_BYTES]
+    stats = [reply.stat for reply in client.answers() if len(reply.body) == STAT_BYTES]
     assert [stat.num_children for stat in stats] == [1, 1, 2, 1, 3, 1, 4, 1]
     assert [stat.cversion for stat in stats] == [1, 1, 2, 1, 3, 1, 4, 1]
 
@@ -62,8 +62,8 @@ def test_other_connections_do_not_wait_and_see_what_is_committed(client: Client)
     client.send.set_data(b"/a", b"new")
     client.world.seal()
     other.send.get_data(b"/a")
-    (answer,) = other.answers()
-    assert answer.data == b"old"
+    (reply,) = other.answers()
+    assert reply.data == b"old"
     client.world.finish()
     assert other.get_data(b"/a").data == b"new"
 
@@ -81,8 +81,8 @@ def test_a_failed_write_is_answered_in_its_turn_and_takes_a_zxid(client: Client)
 
 def test_answers_to_reads_carry_the_last_applied_zxid(client: Client) -> None:
     client.create(b"/a")
-    for answer in (client.get_data(b"/a"), client.get_data(b"/none"), client.exists(b"/a"), client.who_am_i()):
-        assert answer.zxid == 2
+    for reply in (client.get_data(b"/a"), client.get_data(b"/none"), client.exists(b"/a"), client.who_am_i()):
+        assert reply.zxid == 2
 
 
 def test_writes_are_applied_as_far_as_the_disk_has_come(client: Client) -> None:
@@ -91,9 +91,9 @@ def test_writes_are_applied_as_far_as_the_disk_has_come(client: Client) -> None:
     client.send.create(b"/b")
     client.world.seal()
     client.world.finish()
-    assert [answer.path for answer in client.answers()] == [b"/a"]
+    assert [reply.path for reply in client.answers()] == [b"/a"]
     client.world.finish()
-    assert [answer.path for answer in client.answers()] == [b"/b"]
+    assert [reply.path for reply in client.answers()] == [b"/b"]
 
 
 def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> None:
@@ -105,7 +105,7 @@ def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> No
     client.world.replica.commit_to(last.last_zxid)
     client.world.segments += client.world.sealed
     client.world.sealed.clear()
-    assert [answer.path for answer in client.answers()] == [b"/a", b"/b"]
+    assert [reply.path for reply in client.answers()] == [b"/a", b"/b"]
 
 
 # --- pings and syncs ------------------------------------------------------------------------------
@@ -114,14 +114,14 @@ def test_one_report_of_the_disk_may_cover_several_segments(client: Client) -> No
 def test_a_ping_does_not_wait_for_the_disk(client: Client) -> None:
     client.send.create(b"/a")
     client.request(Opcode.PING, b"", xid=XID_PING)
-    (answer,) = client.answers()
-    assert answer == (XID_PING, 1, 0, b"")
+    (reply,) = client.answers()
+    assert reply == (XID_PING, 1, 0, b"")
 
 
 @pytest.mark.parametrize("path", [b"/none", b"", None, b"not a path"])
 def test_sync_echoes_any_path(client: Client, path: bytes | None) -> None:
-    answer = client.sync(path)
-    assert (answer.code, answer.path) == (0, path)
+    reply = client.sync(path)
+    assert (reply.code, reply.path) == (0, path)
 
 
 def test_sync_waits_for_what_others_have_under_way(client: Client) -> None:
@@ -176,8 +176,8 @@ def test_a_sync_of_a_client_that_left_harms_nobody(client: Client) -> None:
 @pytest.mark.parametrize("opcode", [*sorted(NEVER_A_CLIENTS), 10, 23, 99, 108, 1 << 30])
 def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(client: Client, opcode: int) -> None:
     xid = client.request(opcode, b"")
-    (answer,) = client.answers()
-    assert answer == (xid, -1, -6, b"")
+    (reply,) = client.answers()
+    assert reply == (xid, -1, -6, b"")
     assert client.exists(b"/").code == 0
 
 
@@ -189,8 +189,8 @@ def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(client: Client
 def test_a_malformed_body_is_answered_and_the_connection_goes_on(client: Client, opcode: int, body: bytes) -> None:
     xid = client.request(opcode, body)
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert (answer.xid, answer.code, answer.body) == (xid, -5, b"")
+    (reply,) = client.answers()
+    assert (reply.xid, reply.code, reply.body) == (xid, -5, b"")
     assert client.exists(b"/").code == 0
 
 
@@ -214,8 +214,8 @@ def test_a_malformed_body_is_answered_and_the_connection_goes_on(client: Client,
 def test_nulls_and_numbers_out_of_range_are_marshalling_errors(client: Client, opcode: int, body: bytes) -> None:
     client.request(opcode, body)
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert answer.code == -5
+    (reply,) = client.answers()
+    assert reply.code == -5
 
 
 @pytest.mark.parametrize(
@@ -232,8 +232,8 @@ def test_a_null_path_is_a_bad_one_or_one_that_nobody_watches(
 ) -> None:
     client.request(opcode, body)
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert answer.code == code
+    (reply,) = client.answers()
+    assert reply.code == code
 
 
 def test_a_reconfig_is_refused_and_takes_a_zxid(client: Client) -> None:
@@ -264,7 +264,7 @@ def test_a_sasl_token_gets_a_null_one_at_once_because_nobody_can_log_in(client: 
     xid = client.request(Opcode.SASL, jute.buffer(token))
     assert client.answers() == [(xid, 0, 0, jute.NULL)]
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0]
+    assert [reply.code for reply in client.answers()] == [0]
 
 
 def test_a_client_that_answers_a_null_token_with_another_is_hung_up_on(client: Client) -> None:
@@ -284,7 +284,7 @@ def test_a_sasl_packet_without_a_token_ends_the_conversation(client: Client) -> 
 def test_bytes_after_the_last_field_are_ignored(client: Client) -> None:
     client.request(Opcode.EXISTS, jute.buffer(b"/") + b"\0" + b"more")
     client.request(Opcode.GET_DATA, jute.buffer(b"/") + b"\0" + b"more")
-    assert [answer.code for answer in client.answers()] == [0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0]
 
 
 @pytest.mark.parametrize("length", [-1, -(1 << 31), 0, 7, limits.FRAME_BYTES_MAX + 1, (1 << 31) - 1])
@@ -323,8 +323,8 @@ def test_closing_is_answered_and_what_follows_it_is_dropped(client: Client) -> N
     client.send.create(b"/never")
     assert client.connection.state == ConnectionState.CLOSING
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert (answer.zxid, answer.code, answer.body) == (2, 0, b"")
+    (reply,) = client.answers()
+    assert (reply.zxid, reply.code, reply.body) == (2, 0, b"")
     assert client.is_ended
     assert client.connection.end_reason is None
     assert b"/never" not in client.world.tree.records
@@ -335,7 +335,7 @@ def test_reads_before_the_close_are_answered_before_it(client: Client) -> None:
     client.send.get_data(b"/a")
     client.send.close()
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, 0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0, 0]
 
 
 def test_a_connection_that_is_lost_forgets_its_answers_but_not_its_writes(client: Client) -> None:

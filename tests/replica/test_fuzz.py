@@ -134,7 +134,7 @@ def test_requests_that_were_damaged_are_answered_one_by_one(
             expected.append(xid)
     was_cut = client.is_ended
     client.world.run_disk()
-    answered = [answer.xid for answer in client.answers() if answer.xid in expected]
+    answered = [reply.xid for reply in client.answers() if reply.xid in expected]
     assert was_cut or answered == expected
     check_that_others_are_served(client.world)
 

@@ -117,9 +117,9 @@ class Play:
             client.output()  # The answer to its ConnectRequest, if anything.
             client.session_id = client.connection.session_id
             return
-        answers = client.answers()
-        assert [answer.xid for answer in answers] == sorted(answer.xid for answer in answers)
-        zxids = [answer.zxid for answer in answers]
+        replies = client.answers()
+        assert [reply.xid for reply in replies] == sorted(reply.xid for reply in replies)
+        zxids = [reply.zxid for reply in replies]
         assert zxids == sorted(zxids)
 
     def run(self, drawn: list[tuple[int, tuple[Any, ...]]]) -> World:

@@ -118,9 +118,9 @@ def test_the_order_of_a_connections_requests_holds_across_the_upgrade(ensemble: 
     client.send.close()
     ensemble.settle()
 
-    answers = client.answers()
-    assert [answer.xid for answer in answers] == list(range(1, 9))
-    assert [answer.code for answer in answers] == [0, NoNodeError.code, 0, 0, 0, 0, 0, 0]
+    replies = client.answers()
+    assert [reply.xid for reply in replies] == list(range(1, 9))
+    assert [reply.code for reply in replies] == [0, NoNodeError.code, 0, 0, 0, 0, 0, 0]
     assert client.is_ended
     assert not is_global(ensemble, client)
     assert not ensemble.leader().tree.ephemerals
@@ -231,13 +231,13 @@ def test_closing_takes_no_txn_and_is_answered_in_its_turn(ensemble: Ensemble, pl
     host = at(ensemble, place)
     client, idle = host.client(), host.client()
     idle.send.close()
-    assert [answer.code for answer in idle.answers()] == [0]
+    assert [reply.code for reply in idle.answers()] == [0]
     before = ensemble.leader().tree.zxid
     client.send.create(b"/a")
     client.send.close()
     client.send.create(b"/b")
     ensemble.settle()
-    assert [(answer.xid, answer.code) for answer in client.answers()] == [(1, 0), (2, 0)]
+    assert [(reply.xid, reply.code) for reply in client.answers()] == [(1, 0), (2, 0)]
     assert client.is_ended and idle.is_ended
     assert ensemble.leader().tree.zxid == before + 1
     assert back(host, client).greeted().timeout_ms == 0
@@ -379,7 +379,7 @@ def test_a_client_that_only_reads_keeps_its_session_through_the_time_without_a_l
     assert (greeted.session_id, greeted.read_only) == (client.session_id, True)
     again.send.create(b"/e", flags=EPHEMERAL)
     host.call("flush")
-    assert [answer.code for answer in again.answers()] == [-119]
+    assert [reply.code for reply in again.answers()] == [-119]
 
     ensemble.heal()
     ensemble.pass_time(5_000)

@@ -38,7 +38,7 @@ def test_a_long_request_is_whole_in_the_end_and_so_is_what_follows(world: World,
     for at in range(0, len(sent), piece):
         client.receive(sent[at : at + piece])
     world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, 0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0, 0]
     assert [len(client.get_data(path).data or b"") for path in (b"/a", b"/b", b"/c")] == [3 * MIB, 5, 2 * MIB]
     assert world.replica.long_requests.reserved_bytes == 0
 

@@ -20,9 +20,9 @@ def test_every_write_under_way_is_told_and_none_is_applied(client: Client) -> No
     other.send.delete(b"/none")
     client.world.lose()
     for who, count in ((client, 3), (other, 2)):
-        answers = who.answers()
-        assert [(answer.code, answer.zxid, answer.body) for answer in answers] == [(SYSTEM_ERROR, zxid, b"")] * count
-        assert [answer.xid for answer in answers] == sorted(answer.xid for answer in answers)
+        replies = who.answers()
+        assert [(reply.code, reply.zxid, reply.body) for reply in replies] == [(SYSTEM_ERROR, zxid, b"")] * count
+        assert [reply.xid for reply in replies] == sorted(reply.xid for reply in replies)
         assert not who.is_ended
     assert client.world.tree.records == records
     assert client.world.tree.zxid == zxid
@@ -42,10 +42,10 @@ def test_reads_that_waited_are_answered_in_their_turn_from_what_is_committed(cli
     ]
     client.world.seal()
     client.world.lose()
-    answers = client.answers()
-    assert [answer.xid for answer in answers] == sent
-    assert [answer.code for answer in answers] == [SYSTEM_ERROR, 0, 0, SYSTEM_ERROR, 0, 0, 0]
-    assert answers[1].data == answers[4].data == b"old"
+    replies = client.answers()
+    assert [reply.xid for reply in replies] == sent
+    assert [reply.code for reply in replies] == [SYSTEM_ERROR, 0, 0, SYSTEM_ERROR, 0, 0, 0]
+    assert replies[1].data == replies[4].data == b"old"
 
 
 def test_syncs_of_others_are_answered(client: Client) -> None:
@@ -54,7 +54,7 @@ def test_syncs_of_others_are_answered(client: Client) -> None:
     other.send.sync(b"/")
     other.send.exists(b"/a")
     client.world.lose()
-    assert [answer.code for answer in other.answers()] == [0, -101]
+    assert [reply.code for reply in other.answers()] == [0, -101]
     client.answers()
 
 
@@ -72,8 +72,8 @@ def test_afterwards_zxids_and_the_chain_go_on_from_the_last_durable_segment(clie
     assert sealed is not None
     assert (sealed.prev_crc, sealed.prev_zxid, sealed.first_zxid) == (last.crc, last.last_zxid, last.last_zxid + 1)
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert (answer.code, answer.zxid) == (0, last.last_zxid + 1)
+    (reply,) = client.answers()
+    assert (reply.code, reply.zxid) == (0, last.last_zxid + 1)
     assert client.create(b"/lost").code == 0
 
 
@@ -84,7 +84,7 @@ def test_what_the_disk_had_finished_before_stays(client: Client) -> None:
     client.world.seal()
     client.world.finish()
     client.world.lose()
-    assert [answer.code for answer in client.answers()] == [0, SYSTEM_ERROR]
+    assert [reply.code for reply in client.answers()] == [0, SYSTEM_ERROR]
     assert b"/a" in client.world.tree.records
     assert client.create(b"/b").code == 0
 
@@ -165,7 +165,7 @@ def test_where_growth_is_refused_reads_and_deletes_go_on(client: Client) -> None
         client.set_data(b"/a"),
         client.multi(ops.create(b"/b")),
     ]
-    assert [answer.code for answer in refused] == [SYSTEM_ERROR] * 4
+    assert [reply.code for reply in refused] == [SYSTEM_ERROR] * 4
     assert client.get_data(b"/a").data == b"x"
     assert client.multi(ops.check(b"/a"), ops.delete(b"/a")).codes == [0, 0]
     client.world.replica.is_memory_tight = False

@@ -18,7 +18,7 @@ SEQUENTIAL = 2
 def test_every_operation_has_its_result_and_all_share_one_zxid(client: Client) -> None:
     ops = client.world.ops
     client.create(b"/old", b"x")
-    answer = client.multi(
+    reply = client.multi(
         ops.create(b"/a", b"1"),
         ops.create(b"/a/b", b"2", opcode=Opcode.CREATE2),
         ops.create(b"/c", opcode=Opcode.CREATE_CONTAINER),
@@ -26,17 +26,17 @@ def test_every_operation_has_its_result_and_all_share_one_zxid(client: Client) -
         ops.check(b"/a", 1),
         ops.delete(b"/old"),
     )
-    created, created2, container, changed, checked, deleted = answer.results
-    assert answer.code == 0
-    assert [result.opcode for result in answer.results] == [1, 15, 15, 5, 13, 2]
+    created, created2, container, changed, checked, deleted = reply.results
+    assert reply.code == 0
+    assert [result.opcode for result in reply.results] == [1, 15, 15, 5, 13, 2]
     assert created.response == (b"/a",)
     assert created2.response is not None
     assert container.response is not None
     assert changed.response is not None
     assert (checked.response, deleted.response) == (None, None)
     stat = client.stat(b"/a")
-    assert (stat.czxid, stat.mzxid, stat.pzxid, stat.version, stat.num_children) == (answer.zxid,) * 3 + (1, 1)
-    assert client.stat(b"/a/b").czxid == answer.zxid == 3
+    assert (stat.czxid, stat.mzxid, stat.pzxid, stat.version, stat.num_children) == (reply.zxid,) * 3 + (1, 1)
+    assert client.stat(b"/a/b").czxid == reply.zxid == 3
 
 
 def test_results_carry_the_stat_as_of_their_operation(client: Client) -> None:
@@ -59,9 +59,9 @@ def test_delete_then_create_in_one_batch_makes_a_new_znode(client: Client) -> No
     ops = client.world.ops
     client.create(b"/a", b"old")
     client.set_data(b"/a", b"older")
-    answer = client.multi(ops.delete(b"/a"), ops.create(b"/a", b"new"), ops.set_data(b"/a", b"newer", version=0))
-    assert answer.codes == [0, 0, 0]
-    assert (client.stat(b"/a").czxid, client.stat(b"/a").version) == (answer.zxid, 1)
+    reply = client.multi(ops.delete(b"/a"), ops.create(b"/a", b"new"), ops.set_data(b"/a", b"newer", version=0))
+    assert reply.codes == [0, 0, 0]
+    assert (client.stat(b"/a").czxid, client.stat(b"/a").version) == (reply.zxid, 1)
 
 
 def test_numbers_go_on_within_a_batch(client: Client) -> None:
@@ -79,12 +79,12 @@ def test_a_failing_batch_changes_nothing_fires_nothing_and_takes_a_zxid(client: 
     watcher.get_children(b"/", watch=True)
     records = dict(client.world.tree.records)
     zxid = client.world.tree.zxid
-    answer = client.multi(
+    reply = client.multi(
         ops.create(b"/b"), ops.set_data(b"/a", b"y"), ops.delete(b"/none"), ops.create(b"/c"), ops.delete(b"/a")
     )
-    assert (answer.code, answer.zxid) == (0, zxid + 1)
-    assert [result.opcode for result in answer.results] == [-1] * 5
-    assert answer.codes == [0, 0, -101, -2, -2]
+    assert (reply.code, reply.zxid) == (0, zxid + 1)
+    assert [result.opcode for result in reply.results] == [-1] * 5
+    assert reply.codes == [0, 0, -101, -2, -2]
     assert client.world.tree.records == records
     assert watcher.events() == []
     assert client.create(b"/d").zxid == zxid + 2
@@ -109,7 +109,7 @@ def test_a_failing_batch_takes_back_what_it_did_to_znodes_under_way(client: Clie
     client.send.set_data(b"/a", b"y", version=0)
     client.send.delete(b"/a", version=1)
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, 0, 0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0, 0, 0]
 
 
 def test_ephemerals_of_a_failing_batch_are_not_deleted_at_the_end(client: Client) -> None:
@@ -117,7 +117,7 @@ def test_ephemerals_of_a_failing_batch_are_not_deleted_at_the_end(client: Client
     client.send.multi(ops.create(b"/e", flags=1), ops.delete(b"/none"))
     client.send.close()
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0]
 
 
 def test_ephemerals_of_a_batch_under_way_go_with_their_session(client: Client) -> None:
@@ -134,15 +134,15 @@ def test_events_of_a_batch_come_operation_by_operation_and_before_its_answer(cli
     client.get_children(b"/", watch=True)
     client.send.multi(ops.create(b"/a"), ops.set_data(b"/a", b"x"), ops.delete(b"/a"))
     client.world.run_disk()
-    created, children, answer = client.take()
+    created, children, reply = client.take()
     assert created == (1, b"/a", 2)
     assert children == (4, b"/", 2)
-    assert answer.zxid == 2
+    assert reply.zxid == 2
 
 
 def test_an_empty_batch_succeeds(client: Client) -> None:
-    answer = client.multi()
-    assert (answer.code, answer.body) == (0, TERMINATOR)
+    reply = client.multi()
+    assert (reply.code, reply.body) == (0, TERMINATOR)
 
 
 def test_a_batch_may_only_check(client: Client) -> None:
@@ -177,16 +177,16 @@ def test_a_batch_that_does_not_parse_fails_as_a_whole(client: Client, body: byte
     client.create(b"/a")
     client.request(Opcode.MULTI, body)
     client.world.run_disk()
-    (answer,) = client.answers()
-    assert (answer.code, answer.body, answer.zxid) == (-5, b"", 3)
+    (reply,) = client.answers()
+    assert (reply.code, reply.body, reply.zxid) == (-5, b"", 3)
 
 
 def test_an_operation_that_makes_no_sense_fails_the_whole_and_leaves_nothing(client: Client) -> None:
     ops = client.world.ops
     nameless = Op(Opcode.CREATE, CreateRequest(b"/b", b"", ((31, "digest", None),), 0))
     for senseless in (ops.delete(None), nameless):
-        answer = client.multi(ops.create(b"/a"), senseless)
-        assert (answer.code, answer.body) == (-5, b"")
+        reply = client.multi(ops.create(b"/a"), senseless)
+        assert (reply.code, reply.body) == (-5, b"")
         assert client.exists(b"/a").code == -101
     assert client.create(b"/a").code == 0
 
@@ -199,11 +199,11 @@ def test_each_read_succeeds_or_fails_for_itself(client: Client) -> None:
     client.create(b"/a", b"x")
     client.create(b"/a/b")
     client.create(b"/hidden", acl=((2, "world", "anyone"),))
-    answer = client.multi_read(
+    reply = client.multi_read(
         ops.get_data(b"/a"), ops.get_data(b"/none"), ops.get_children(b"/a"), ops.get_children(b"/hidden")
     )
-    data, absent, children, denied = answer.results
-    assert answer.zxid == 4
+    data, absent, children, denied = reply.results
+    assert reply.zxid == 4
     assert (data.opcode, absent.opcode, children.opcode, denied.opcode) == (4, -1, 8, -1)
     assert data.response == (b"x", client.stat(b"/a"))
     assert children.response == ((b"b",),)

@@ -126,8 +126,8 @@ def test_the_server_agrees_with_its_naive_twin(make_world: type[World], steps: l
         now, zxid = world.replica.time_ms, world.tree.zxid + 1
         if verb == "create":
             expected = naive.create(zxid, now, path, *arguments)
-            answer = client.create(path.encode(), *arguments)
-            got: int | str = answer.code or (answer.path or b"").decode()
+            reply = client.create(path.encode(), *arguments)
+            got: int | str = reply.code or (reply.path or b"").decode()
         elif verb == "delete":
             expected = naive.delete(zxid, path, *arguments)
             got = client.delete(path.encode(), *arguments).code

@@ -94,11 +94,11 @@ def test_writes_and_syncs_are_refused_in_their_turn_among_the_answers(host: Host
     client.send.multi(client.world.ops.delete(b"/a"))
     client.send.sync(b"/")
     host.call("flush")
-    answers = client.answers()
-    assert [answer.xid for answer in answers] == [1, 2, 3, 4, 5, 6, 7]
+    replies = client.answers()
+    assert [reply.xid for reply in replies] == [1, 2, 3, 4, 5, 6, 7]
     refused = [NOT_READ_ONLY, NOT_READ_ONLY]
-    assert [answer.code for answer in answers] == [0, *refused, 0, *refused, NOT_READ_ONLY]
-    assert {answer.zxid for answer in answers} == {host.tree.zxid}
+    assert [reply.code for reply in replies] == [0, *refused, 0, *refused, NOT_READ_ONLY]
+    assert {reply.zxid for reply in replies} == {host.tree.zxid}
     assert host.tree.records.keys() >= {b"/a"}
 
 
@@ -124,8 +124,8 @@ def test_a_session_of_the_mode_can_be_closed(host: Host) -> None:
     client = reader(host)
     client.send.close()
     host.call("flush")
-    (answer,) = client.answers()
-    assert answer.code == 0
+    (reply,) = client.answers()
+    assert reply.code == 0
     assert client.is_ended
     assert not host.replica.role.has_session(client.session_id)
 

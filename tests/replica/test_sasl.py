@@ -28,9 +28,9 @@ def other_side(user: str, password: str, **options: Any) -> SASLClient:
 
 
 def respond(user: str, password: str, challenge: bytes) -> bytes:
-    answer = other_side(user, password).process(challenge)
-    assert isinstance(answer, bytes)
-    return answer
+    reply = other_side(user, password).process(challenge)
+    assert isinstance(reply, bytes)
+    return reply
 
 
 # --- the exchange ---------------------------------------------------------------------------------
@@ -114,12 +114,12 @@ def world_of(*, demanded: frozenset[str] = frozenset(), **sasl: Any) -> World:
 
 def ask(client: Client, token: bytes) -> Answer:
     client.request(Opcode.SASL, jute.buffer(token))
-    (answer,) = client.answers()
-    return answer
+    (reply,) = client.answers()
+    return reply
 
 
-def token_of(answer: Answer) -> bytes | None:
-    return Reader(answer.body).buffer()
+def token_of(reply: Answer) -> bytes | None:
+    return Reader(reply.body).buffer()
 
 
 def log_in(client: Client, user: str, password: str) -> Answer:
@@ -130,9 +130,9 @@ def log_in(client: Client, user: str, password: str) -> Answer:
 
 def test_a_user_who_has_logged_in_is_an_identity() -> None:
     client = world_of().client()
-    answer = log_in(client, "bob", "builder")
-    assert (answer.zxid, answer.code) == (0, 0)
-    assert (token_of(answer) or b"").startswith(b"rspauth=")
+    reply = log_in(client, "bob", "builder")
+    assert (reply.zxid, reply.code) == (0, 0)
+    assert (token_of(reply) or b"").startswith(b"rspauth=")
     assert client.who_am_i().identities == {("ip", "127.0.0.1"), ("sasl", "bob")}
 
 
@@ -169,15 +169,15 @@ def test_the_user_super_passes_entries_of_scheme_sasl_only() -> None:
 
 def test_who_fails_is_hung_up_on() -> None:
     client = world_of().client()
-    answer = log_in(client, "bob", "wreck")
-    assert (answer.zxid, answer.code, token_of(answer)) == (0, AUTH_FAILED, None)
+    reply = log_in(client, "bob", "wreck")
+    assert (reply.zxid, reply.code, token_of(reply)) == (0, AUTH_FAILED, None)
     assert client.is_ended
 
 
 def test_who_fails_may_go_on_where_that_is_allowed() -> None:
     client = world_of(admits_failed=True).client()
-    answer = log_in(client, "bob", "wreck")
-    assert (answer.code, token_of(answer)) == (0, None)
+    reply = log_in(client, "bob", "wreck")
+    assert (reply.code, token_of(reply)) == (0, None)
     assert client.who_am_i().identities == {("ip", "127.0.0.1")}
     assert log_in(client, "bob", "builder").code == 0
 

@@ -13,8 +13,8 @@ def test_an_event_comes_before_the_answer_to_the_writers_own_write(client: Clien
     client.get_data(b"/a", watch=True)
     client.send.set_data(b"/a", b"x")
     client.world.run_disk()
-    event, answer = client.take()
-    assert event == (DATA_CHANGED, b"/a", answer.zxid)
+    event, reply = client.take()
+    assert event == (DATA_CHANGED, b"/a", reply.zxid)
 
 
 def test_an_event_comes_before_any_answer_that_shows_the_change(client: Client) -> None:

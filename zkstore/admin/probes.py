@@ -33,8 +33,8 @@ async def _ready(view: ServerView, _: Request) -> Response:
     """Report readiness in ClickHouse Keeper's JSON format."""
     is_ready = _is_ready(view)
     details = {"role": view.overview().mode if is_ready else "looking", "hasLeader": is_ready}
-    answer = {"details": details, "status": "ok" if is_ready else "fail"}
-    return json_text.response(answer, 200 if is_ready else 503)
+    response = {"details": details, "status": "ok" if is_ready else "fail"}
+    return json_text.response(response, 200 if is_ready else 503)
 
 
 async def _livez(_: Request) -> Response:

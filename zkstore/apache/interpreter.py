@@ -222,9 +222,9 @@ class LeaderAdapter:
             self._seal()  # Everything committed before the sync was sent before this reply.
             self.to_learner.append(self._requests.synced(min(self._position[0], self.committed_zxid)))
         elif kind == packets.REVALIDATE:
-            answer = self._requests.revalidated(data)
-            if answer is not None:
-                self.to_learner.append(answer)
+            reply = self._requests.revalidated(data)
+            if reply is not None:
+                self.to_learner.append(reply)
             elif not self._requests.is_barrier_pending:
                 self._seal()
                 self.barrier_zxid = self._position[0]
@@ -404,11 +404,11 @@ class LeaderAdapter:
             case SyncRequest():
                 self.to_leader.append(self._requests.sync(message).encode())
             case Revalidate():
-                answer = self._requests.revalidate(message)
-                if isinstance(answer, Packet):
-                    self.to_leader.append(answer.encode())
+                reply = self._requests.revalidate(message)
+                if isinstance(reply, Packet):
+                    self.to_leader.append(reply.encode())
                 else:
-                    self.to_learner.append(answer)
+                    self.to_learner.append(reply)
             case Join():
                 self._join = message
                 self._send_new_epoch()

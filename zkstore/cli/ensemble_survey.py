@@ -105,15 +105,15 @@ async def survey(
 
     `may_lack_leader` means that the addresses need not cover the whole ensemble.
     """
-    answers: dict[Address, SurveyedServer] = {}
+    replies: dict[Address, SurveyedServer] = {}
 
     async def query(address: Address) -> None:
-        answers[address] = await _query_server(address, tls, timeout_s, (http_ports or {}).get(address))
+        replies[address] = await _query_server(address, tls, timeout_s, (http_ports or {}).get(address))
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
             nursery.start_soon(query, address)
-    servers = [answers[address] for address in addresses]
+    servers = [replies[address] for address in addresses]
     findings = compare(servers, may_lack_leader=may_lack_leader)
     if tls is None and all((server.trouble or "").startswith(_NO_RESPONSE) for server in servers):
         findings.append("if these ports speak TLS, add --tls: a TLS port does not answer plain text")
@@ -135,8 +135,8 @@ async def _query_server(
     if http is not None:
         with trio.move_on_after(timeout_s), suppress(OSError, trio.BrokenResourceError, ValueError, LookupError):
             for word in [word for word in _WORDS if _NOT_LISTED in words[word]]:
-                answer = await _send_command(http, None, f"GET /commands/{word} HTTP/1.0\r\nHost: {http}\r\n\r\n")
-                words[word] = _as_word(word, json.loads(answer.partition("\r\n\r\n")[2]))
+                reply = await _send_command(http, None, f"GET /commands/{word} HTTP/1.0\r\nHost: {http}\r\n\r\n")
+                words[word] = _as_word(word, json.loads(reply.partition("\r\n\r\n")[2]))
     return read(str(address), words)
 
 
@@ -153,16 +153,16 @@ async def _send_command(address: Address, tls: ssl.SSLContext | None, word: str)
     stream: trio.abc.Stream = await trio.open_tcp_stream(with_numeric_zone(address.host), address.port)
     if tls is not None:
         stream = trio.SSLStream(stream, tls, server_hostname=address.host, https_compatible=True)
-    answer = bytearray()
+    reply = bytearray()
     try:
         await stream.send_all(word.encode())
         while chunk := await stream.receive_some(_RECEIVE_BYTES):
-            answer += chunk
-            if len(answer) > _RESPONSE_BYTES_MAX:
+            reply += chunk
+            if len(reply) > _RESPONSE_BYTES_MAX:
                 raise OSError(f"its response to {word} is too long; is it a ZooKeeper server?")
     finally:
         await trio.aclose_forcefully(stream)
-    return answer.decode("utf-8", "replace")
+    return reply.decode("utf-8", "replace")
 
 
 # --- parsing and comparing the responses ----------------------------------------------------------
@@ -172,9 +172,9 @@ def read(address: str, words: Mapping[str, str]) -> SurveyedServer:
     """Parse one server's responses, which are keyed by four-letter word."""
     srvr = dict(line.split(": ", 1) for line in words["srvr"].splitlines() if ": " in line)
     if "Mode" not in srvr:
-        answer = " ".join(words["srvr"].split())
-        is_idle = "not currently serving" in answer
-        return SurveyedServer(address, NOT_SERVING if is_idle else f"no ZooKeeper server: it said {answer[:40]!r}")
+        reply = " ".join(words["srvr"].split())
+        is_idle = "not currently serving" in reply
+        return SurveyedServer(address, NOT_SERVING if is_idle else f"no ZooKeeper server: it said {reply[:40]!r}")
     mntr = dict(line.split("\t", 1) for line in words["mntr"].splitlines() if "\t" in line)
     agrees = None
     if mntr.get("zk_observes_apache") == "1":

@@ -99,9 +99,7 @@ class History:
 
     async def facts(self) -> HistoryFacts:
         """Return how far the server's history reaches."""
-        return await self._ask(
-            Kind.FACTS, lambda answer: HistoryFacts(*[answer[name] for name in HistoryFacts._fields])
-        )
+        return await self._ask(Kind.FACTS, lambda reply: HistoryFacts(*[reply[name] for name in HistoryFacts._fields]))
 
     async def resolve(self, text: str) -> int:
         """Return the zxid for a text such as "0x10000002a", "2026-03-01T14:00" or "2h ago", by the server's clock."""
@@ -117,8 +115,8 @@ class History:
         The Stat, including its child count, is the one at `zxid`. The names are limited to children that still exist.
         """
 
-        def decode_children(answer: Any) -> tuple[list[bytes], Stat, bool]:
-            image, more, has_more = answer
+        def decode_children(reply: Any) -> tuple[list[bytes], Stat, bool]:
+            image, more, has_more = reply
             return [bytes(name) for name in more], _decode_znode(image)[1], bool(has_more and more)
 
         names: list[bytes] = []
@@ -136,9 +134,9 @@ class History:
         zxid. Only the user super sees events of znodes that have since been deleted.
         """
 
-        def decode_events(answer: Any) -> tuple[list[PastEvent], int, int]:
+        def decode_events(reply: Any) -> tuple[list[PastEvent], int, int]:
             """Return a batch of events, the zxid up to which it is complete, and the server's newest zxid."""
-            batch, complete_to, end = answer
+            batch, complete_to, end = reply
             events = [
                 PastEvent(EventType(kind), self._chroot.to_user(where), zxid, time_ms)
                 for zxid, time_ms, kind, where in batch
@@ -169,9 +167,7 @@ class History:
 
         Only the user super may call this.
         """
-        return await self._ask(
-            Kind.SEGMENTS, lambda answer: (tuple(map(bytes, answer[0])), bool(answer[1])), after_zxid
-        )
+        return await self._ask(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
 
     async def _ask(
         self,
@@ -189,15 +185,15 @@ class History:
             raise HistoryError(_HISTORY_DISABLED)
         body: Reader = reply.body
         try:
-            answer = msgpack.unpackb(body.fixed(body.remaining), use_list=False, strict_map_key=False)
+            response = msgpack.unpackb(body.fixed(body.remaining), use_list=False, strict_map_key=False)
             if reply.code == 0:
-                return decode(answer)
+                return decode(response)
         except (TypeError, ValueError, LookupError, AttributeError, StructError, ProtocolError) as error:
             if reply.code == 0:
                 raise HistoryError(_UNREADABLE_REPLY) from error
-            answer = None  # An error from outside the server's history code has only a code, and no text.
-        if reply.code in _CODES_WITH_MESSAGE and isinstance(answer, str) and answer:
-            raise HistoryError(answer)
+            response = None  # An error from outside the server's history code has only a code, and no text.
+        if reply.code in _CODES_WITH_MESSAGE and isinstance(response, str) and response:
+            raise HistoryError(response)
         raise error_for(reply.code, path)
 
 
@@ -206,7 +202,7 @@ def _decode_znode(image: bytes) -> tuple[bytes | None, Stat]:
     return response.data, response.stat
 
 
-def _slice(answer: Any) -> Slice:
-    rows = tuple((bytes(path), bytes(record)) for path, record in answer["rows"])
-    optional = {name: answer[name] for name in Slice._fields[3:] if name in answer}
-    return Slice(int(answer["zxid"]), rows, bool(answer["is_last"] or not rows), **optional)
+def _slice(reply: Any) -> Slice:
+    rows = tuple((bytes(path), bytes(record)) for path, record in reply["rows"])
+    optional = {name: reply[name] for name in Slice._fields[3:] if name in reply}
+    return Slice(int(reply["zxid"]), rows, bool(reply["is_last"] or not rows), **optional)

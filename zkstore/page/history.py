@@ -95,16 +95,16 @@ def _tick_ms(source: Source, zxid: int) -> int:
 
 def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
-    trees, asker = reader.trees, reader.asker
+    trees, access = reader.trees, reader.asker
     today = trees.current_record(path)
-    asker.check_readable(path, today)
+    access.check_readable(path, today)
     source = trees.source()
     begin = znode_versions.history_start(source)
     origins = source.origins(up_to_zxid=begin)
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
-        if asker.may_see_version(version.czxid, today, *acls_then):
+        if access.may_see_version(version.czxid, today, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
     if not found and today is None:
         raise NoNodeError(path)
@@ -189,7 +189,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
 
 def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
     """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
-    trees, asker = reader.trees, reader.asker
+    trees, access = reader.trees, reader.asker
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:
         before, after = after, before
@@ -201,9 +201,9 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
     for path in sorted(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
         old, new = before.get(path), after.get(path)
         what = _difference(old, new)
-        if what is None or not asker.may_see_change(old, new, trees.current_record(path)):
+        if what is None or not access.may_see_change(old, new, trees.current_record(path)):
             continue
-        if not asker.is_super and not asker.may_discover(after, path, trees.current_record, parents):
+        if not access.is_super and not access.may_discover(after, path, trees.current_record, parents):
             continue
         if len(found) == _CHANGES_MAX:
             is_cut = True

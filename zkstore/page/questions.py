@@ -161,12 +161,12 @@ class ReadApi:
 
     async def _recipes(self, request: Request) -> Any:
         reader, path, at = self._page.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        answer: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
+        response: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
         async for so_far in self._page.iterate_in_thread(
             recipes.below(reader, path, at, self._addresses()), is_past=bool(at)
         ):
-            answer = so_far
-        return answer
+            response = so_far
+        return response
 
     def _addresses(self) -> dict[int, str]:
         return {} if self._page.live is None else server_facts.addresses(self._page.live.view)

@@ -176,17 +176,17 @@ def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_value
     If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
     are searched and counted. Raises NoNodeError or NoAuthError for `below`.
     """
-    tree, asker = reader.trees.at(moment), reader.asker
+    tree, access = reader.trees.at(moment), reader.asker
     reader.record(tree, below)
     matches = matcher(wanted)
-    is_path, sees_all = "/" in wanted, asker.is_super
+    is_path, sees_all = "/" in wanted, access.is_super
     open_parents: dict[bytes, bool] = {}
     looked_at = count = 0
     for rows in tree.slices(below):
         seen = [
             row
             for row in rows
-            if sees_all or asker.may_discover(tree, row[0], reader.trees.current_record, open_parents, below)
+            if sees_all or access.may_discover(tree, row[0], reader.trees.current_record, open_parents, below)
         ]
         looked_at += len(seen)
         found = []

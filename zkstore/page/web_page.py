@@ -51,8 +51,8 @@ def routes(first_answers: PreloadedResponses | None = None) -> list[Route]:
     """
 
     async def page(request: Request) -> Response:
-        answers = {} if first_answers is None else await first_answers(request)
-        return _page(request, answers)
+        responses = {} if first_answers is None else await first_answers(request)
+        return _page(request, responses)
 
     async def code(request: Request) -> Response:
         plain, packed = _code()
@@ -74,16 +74,16 @@ def routes(first_answers: PreloadedResponses | None = None) -> list[Route]:
     return [Route("GET", "/", page), script, Route("GET", "/web/icon.svg", icon)]
 
 
-def _page(request: Request, answers: Mapping[str, bytes]) -> Response:
+def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
     """Render `index.html` with these responses embedded."""
     style, nonce = _read("critical.css"), secrets.token_urlsafe(16)
-    light = json.loads(answers.get("/api/about", b"{}")).get("light")
-    children = next((answer for address, answer in answers.items() if address.startswith(_CHILDREN)), None)
+    light = json.loads(responses.get("/api/about", b"{}")).get("light")
+    children = next((response for address, response in responses.items() if address.startswith(_CHILDREN)), None)
     parts = {
         "light": f' data-light="{light}"' if light in _THEMES else "",
         "style": style,
         "rows": _first_rows(children),
-        "answers": _as_data(answers),
+        "answers": _as_data(responses),
         "script": f"/web/page.js?{_version()}",
         "begin": _read("loader.js"),
         "nonce": nonce,
@@ -124,9 +124,9 @@ def _version() -> str:
     return hashlib.sha256(_code()[0]).hexdigest()[:16]
 
 
-def _as_data(answers: Mapping[str, bytes]) -> str:
+def _as_data(responses: Mapping[str, bytes]) -> str:
     """Encode the responses as JSON that is safe to embed in HTML. `<` occurs only in strings, so it can be escaped."""
-    entries = (b'"%b":%b' % (address.encode(), answer) for address, answer in answers.items())
+    entries = (b'"%b":%b' % (address.encode(), response) for address, response in responses.items())
     return (b"{" + b",".join(entries) + b"}").replace(b"<", b"\\u003c").decode()
 
 

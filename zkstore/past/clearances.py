@@ -64,16 +64,16 @@ class CopyCheck:
         self._today = today
         self._results: dict[tuple[int, HistoryAccess], _Result] = {}
 
-    def may_copy_all(self, asker: HistoryAccess, view: FullTree, end_zxid: int) -> bool:
+    def may_copy_all(self, access: HistoryAccess, view: FullTree, end_zxid: int) -> bool:
         """Return whether the caller may copy every znode of `view`. The current tree must have reached `end_zxid`."""
-        if asker.is_super:
+        if access.is_super:
             return True
-        key = view.zxid, asker
+        key = view.zxid, access
         result = self._results.pop(key, None)
-        obstacle = self._find_obstacle(asker, view, self._candidates(view, result, end_zxid))
+        obstacle = self._find_obstacle(access, view, self._candidates(view, result, end_zxid))
         if result is not None and result.obstacle is not None and obstacle is None:
             # The known obstacle is gone, but there may be others.
-            obstacle = self._find_obstacle(asker, view, view.znodes())
+            obstacle = self._find_obstacle(access, view, view.znodes())
         self._check_intact(view)
         self._results[key] = _Result(end_zxid, obstacle)  # Reinserting keeps the dict in LRU order.
         while len(self._results) > _CACHE_SIZE:
@@ -107,7 +107,7 @@ class CopyCheck:
         }
 
     def _find_obstacle(
-        self, asker: HistoryAccess, view: FullTree, znodes: Iterable[tuple[bytes, bytes]]
+        self, access: HistoryAccess, view: FullTree, znodes: Iterable[tuple[bytes, bytes]]
     ) -> bytes | None:
         today, zxid = self._today, view.zxid
-        return next((path for path, record in znodes if not asker.may_copy(zxid, record, today(path))), None)
+        return next((path for path, record in znodes if not access.may_copy(zxid, record, today(path))), None)

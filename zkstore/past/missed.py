@@ -38,7 +38,7 @@ _SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, 
 _RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
 
 
-def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, asker: HistoryAccess, today: RecordOf) -> Piece:
+def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: HistoryAccess, today: RecordOf) -> Piece:
     """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None
@@ -55,7 +55,7 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, asker: Hist
             break
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
-    may_read = cache(partial(asker.has_permission, acls.READ))
+    may_read = cache(partial(access.has_permission, acls.READ))
     builder = EntryBuilder(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
     entries = builder.entries(steps)
     if builder.opened:
@@ -64,9 +64,9 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, asker: Hist
     if any(entry[3] and entry[3] == placeholder(entry[3]) for entry in values):
         raise StorageError("values were forgotten")
     checked = values if gap.is_trusted else entries
-    if not (gap.is_trusted or asker.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
+    if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not all(asker.may_resume(path, gap.top, today) for path in {entry[2] for entry in checked}):
+    if not all(access.may_resume(path, gap.top, today) for path in {entry[2] for entry in checked}):
         raise StorageError("znodes were closed to the client since")
     return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 

@@ -105,15 +105,15 @@ class LiveUndo(NamedTuple):
 
     def _check_visible(self, now: TreeAt, then: TreeAt, changes: list[RecordChange]) -> None:
         """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
-        asker = self.asker
+        access = self.asker
         open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
         for path, today, old in changes:
             tree = now if old is None else then
             sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
             if (
-                not asker.may_see_change(old, today, today)
-                or not asker.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
-                or (old is not None and sets_acl and not asker.may_copy(then.zxid, old, today))
+                not access.may_see_change(old, today, today)
+                or not access.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
+                or (old is not None and sets_acl and not access.may_copy(then.zxid, old, today))
             ):
                 raise NoAuthError(self.top)
 

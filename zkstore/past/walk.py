@@ -86,8 +86,8 @@ def visible_changes(
 class ForwardEventFilter:
     """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
-    def __init__(self, asker: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
-        self._asker = asker
+    def __init__(self, access: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
+        self._asker = access
         self._top = top
         self._today = today
         self._before = before
@@ -192,8 +192,8 @@ class BackwardScan:
 class BackwardEventFilter:
     """Decides which events a caller may see anywhere in the tree, in a backward scan that starts at `end_zxid`."""
 
-    def __init__(self, asker: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
-        self._asker = asker
+    def __init__(self, access: HistoryAccess, trees: TreeHistory, end_zxid: int) -> None:
+        self._asker = access
         self._trees = trees
         self._end_zxid = end_zxid
         self._passed: set[bytes] = set()

@@ -371,9 +371,9 @@ class FastLeaderElection:
 
     def _reply_once(self, vote: Vote) -> None:
         """Send our vote once to a server that is behind. Its repeats are covered by our periodic resend."""
-        answer = (vote, self._own_vote())
-        if self._answers.get(vote.sender) != answer:
-            self._answers[vote.sender] = answer
+        reply = (vote, self._own_vote())
+        if self._answers.get(vote.sender) != reply:
+            self._answers[vote.sender] = reply
             self._send_vote([vote.sender])
 
     def _send_vote(self, server_ids: Iterable[int]) -> None:

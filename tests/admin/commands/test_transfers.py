@@ -81,14 +81,14 @@ def test_a_snapshot_brings_back_what_was_there(server: Server, client: KazooClie
     client.delete("/a/closed")
     client.create("/new/below", makepath=True)
     client.create("/new/lock", ephemeral=True)
-    status, _, answer = http(server, "restore", snapshot)
-    assert status == 200, answer
+    status, _, response = http(server, "restore", snapshot)
+    assert status == 200, response
     client.sync("/")
     assert client.get("/a/b")[0] == b"before"
     assert sorted(client.get_children("/")) == ["a", "lock", "zookeeper"]
     client.add_auth("digest", "u:p")
     assert client.get("/a/closed")[0] == b"secret"
-    assert json.loads(answer)["last_zxid"] <= client.last_zxid
+    assert json.loads(response)["last_zxid"] <= client.last_zxid
 
 
 def test_a_znode_that_has_become_ephemeral_is_made_anew(server: Server, client: KazooClient) -> None:
@@ -113,8 +113,8 @@ def test_new_sequential_names_come_after_those_of_a_snapshot(server: Server, cli
 
 
 def test_what_is_no_snapshot_changes_nothing(server: Server) -> None:
-    status, _, answer = http(server, "restore", b"junk")
-    assert (status, "the file is truncated" in json.loads(answer)["error"]) == (400, True)
+    status, _, response = http(server, "restore", b"junk")
+    assert (status, "the file is truncated" in json.loads(response)["error"]) == (400, True)
 
 
 @pytest.mark.parametrize(
@@ -131,14 +131,14 @@ def test_a_snapshot_that_cannot_be_written_is_refused_before_its_first_write(
     client.ensure_path("/stays")
     records = {**Tree.new().records, path: record.make(data, Stat(1, 1, 0, 0, 0, 0, 0, 0, len(data), 0, 1))}
     snapshot_writer.write(TreeContent(loaded(records, {}, 7)), Epochs(0, 0), tmp_path / "out", lambda _: None)
-    answered, _, answer = http(server, "restore", (tmp_path / "out/version-2/snapshot.7").read_bytes())
-    assert (answered, words in json.loads(answer)["error"]) == (status, True)
+    answered, _, response = http(server, "restore", (tmp_path / "out/version-2/snapshot.7").read_bytes())
+    assert (answered, words in json.loads(response)["error"]) == (status, True)
     assert client.exists("/stays")
 
 
 def test_clients_can_be_sent_elsewhere(server: Server, client: KazooClient) -> None:
-    status, _, answer = http(server, "shed_connections", b'{"percentage": 100}')
-    assert (status, json.loads(answer)) == (
+    status, _, response = http(server, "shed_connections", b'{"percentage": 100}')
+    assert (status, json.loads(response)) == (
         200,
         {"connections_shed": 1, "percentage_requested": 100, "command": "shed_connections", "error": None},
     )
@@ -161,9 +161,9 @@ async def test_a_restore_that_comes_too_soon_is_said_not_to_be_done(tmp_path: Pa
 
     view = RecordedServer(settings=Config(data_dir=tmp_path))
     restoring, request = RestoreCommand(view), Request("POST", "/restore", {}, {}, junk(), "127.0.0.1")
-    answers = [await restoring.handle(request, HttpRights(view, request)) for _ in range(2)]
-    assert [each.status for each in answers] == [400, 429]
-    told = answers[1].content
+    responses = [await restoring.handle(request, HttpRights(view, request)) for _ in range(2)]
+    assert [each.status for each in responses] == [400, 429]
+    told = responses[1].content
     assert isinstance(told, Iterator)
     assert "not done" in json.loads(b"".join(told))["error"]
 

@@ -34,9 +34,9 @@ async def test_while_the_data_is_recovered_it_says_so() -> None:
         stream = await trio.open_tcp_stream("127.0.0.1", number)
         async with stream:
             await stream.send_all(b"GET /metrics HTTP/1.0\r\n\r\n")
-            answer = b"".join([piece async for piece in stream])
-    assert answer.startswith(b"HTTP/1.1 503 ")
-    assert answer.endswith(b"the server is still recovering its data; try again when that is done\n")
+            response = b"".join([piece async for piece in stream])
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert response.endswith(b"the server is still recovering its data; try again when that is done\n")
 
 
 @pytest.mark.parametrize("is_tls", [True, False])

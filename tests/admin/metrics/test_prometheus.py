@@ -61,8 +61,8 @@ class Prometheus:
         """Of its API; None while it does not answer."""
         url = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(query)}"
         try:
-            with urllib.request.urlopen(url, timeout=DEADLINE_S) as answer:
-                return json.load(answer)["data"]
+            with urllib.request.urlopen(url, timeout=DEADLINE_S) as response:
+                return json.load(response)["data"]
         except urllib.error.HTTPError as error:  # 503 while it starts. The error holds the socket open.
             error.close()
             return None

@@ -58,10 +58,10 @@ class Proxy:
         request = ConnectRequest(0, 0, 10_000, self._session.session_id, self._session.password, False)
         self.cut()
         async with await anyio.connect_tcp("127.0.0.1", self._port) as stream:
-            answers = BufferedByteReceiveStream(stream)
+            replies = BufferedByteReceiveStream(stream)
             for frame in (request.encode(), RequestHeader(1, Opcode.CLOSE_SESSION).encode()):
                 await stream.send(jute.buffer(frame))
-                await _frame(answers)
+                await _frame(replies)
         self.is_down = False
 
     async def serve(self, near: SocketStream) -> None:

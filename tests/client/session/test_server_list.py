@@ -113,9 +113,9 @@ async def test_a_name_is_looked_up_again_and_its_old_address_serves_while_that_i
 ) -> None:
     network.names["zk"] = ["10.0.0.1"]
     async with network.client("zk") as client:
-        for answer, takes_s in ((["10.0.0.2"], 0), (socket.gaierror(socket.EAI_AGAIN, "later"), 0), (["10.0.0.3"], 50)):
+        for reply, takes_s in ((["10.0.0.2"], 0), (socket.gaierror(socket.EAI_AGAIN, "later"), 0), (["10.0.0.3"], 50)):
             await trio.sleep(2)
-            network.names["zk"], network.look_up_s["zk"] = answer, takes_s
+            network.names["zk"], network.look_up_s["zk"] = reply, takes_s
             await network.cut(client)
             assert network.connections[-1].address.host == "10.0.0.2"
 

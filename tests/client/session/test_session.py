@@ -319,8 +319,8 @@ async def test_a_log_in_that_a_lost_connection_interrupts_does_not_go_on_with_th
                 xid, _, body = await connection.request()
                 begun.append(SaslPacket.decode(body).token)
                 # The second one answers nothing, and ends the connection before the client can go on.
-                answers = [ReplyHeader(xid, 1, 0).encode() + challenge, ReplyHeader(xid + 9, 1, 0).encode()]
-                await connection.stream.send_all(b"".join(map(jute.buffer, answers)))
+                replies = [ReplyHeader(xid, 1, 0).encode() + challenge, ReplyHeader(xid + 9, 1, 0).encode()]
+                await connection.stream.send_all(b"".join(map(jute.buffer, replies)))
             await (await server.welcome()).until_closed()
 
         nursery.start_soon(serve)

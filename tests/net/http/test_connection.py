@@ -24,8 +24,8 @@ async def echo(request: Request) -> Response:
     return json_text.response([request.method, request.path, request.query, body.decode()])
 
 
-def split(answer: bytes) -> tuple[bytes, bytes]:
-    head, _, body = answer.partition(b"\r\n\r\n")
+def split(response: bytes) -> tuple[bytes, bytes]:
+    head, _, body = response.partition(b"\r\n\r\n")
     return head, body
 
 

@@ -91,12 +91,12 @@ async def curl(*arguments: str) -> str:
 def ask(port: int, *requests: tuple[str, str, dict[str, str]]) -> list[tuple[int, dict[str, str], bytes]]:
     """All by one connection."""
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
-        answers = []
+        responses = []
         for method, path, headers in requests:
             connection.request(method, path, headers=headers)
             with connection.getresponse() as response:
-                answers.append((response.status, dict(response.headers), response.read()))
-        return answers
+                responses.append((response.status, dict(response.headers), response.read()))
+        return responses
 
 
 in_thread: Callable[..., Any] = trio.to_thread.run_sync
@@ -159,15 +159,15 @@ LINK = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
 )
 async def test_pages_of_others_get_nothing(method: str, path: str, headers: dict[str, str], status: int) -> None:
     async with serving(names={"zk1.example"}) as port:
-        [answer] = await in_thread(ask, port, (method, path, headers))
-    assert answer[0] == status
+        [response] = await in_thread(ask, port, (method, path, headers))
+    assert response[0] == status
 
 
 async def test_a_mistake_costs_one_answer_and_one_line(caplog: pytest.LogCaptureFixture) -> None:
     async with serving() as port:
         for _ in range(3):
-            [answer] = await in_thread(ask, port, ("GET", "/stumble", {}))
-            assert answer[0] == 500
+            [response] = await in_thread(ask, port, ("GET", "/stumble", {}))
+            assert response[0] == 500
             with pytest.raises(http.client.IncompleteRead):
                 await in_thread(ask, port, ("GET", "/break", {}))
         assert (await in_thread(ask, port, ("GET", "/who", {})))[0][0] == 200

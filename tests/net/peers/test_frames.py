@@ -121,8 +121,8 @@ def test_a_hello_survives_the_wire(
 
 @given(_IDS, _ENSEMBLES, st.text(max_size=60))
 def test_an_answer_survives_the_wire(sender: int, ensemble_id: bytes, refusal: str) -> None:
-    answer = HelloReply(VERSION, sender, ensemble_id, refusal)
-    assert decode_hello_reply(encode_hello_reply(answer)) == answer
+    reply = HelloReply(VERSION, sender, ensemble_id, refusal)
+    assert decode_hello_reply(encode_hello_reply(reply)) == reply
 
 
 @pytest.mark.parametrize(

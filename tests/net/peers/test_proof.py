@@ -128,8 +128,8 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16, (), {"nonce": b"short"})),
             ):
                 stranger = await Stranger(ensemble, 1).say(framed(said, message_codec.encode(join(sender))))
-                [answer] = stranger.hear()
-                assert "gives no proof that it belongs to this ensemble" in decode_hello_reply(answer).refusal
+                [reply] = stranger.hear()
+                assert "gives no proof that it belongs to this ensemble" in decode_hello_reply(reply).refusal
                 assert stranger.is_hung_up_on()
                 stranger.close()
         assert ensemble[1].links == []
@@ -153,8 +153,8 @@ async def test_who_proves_nothing_is_not_even_told_whether_it_might_be_a_member(
 async def test_a_stranger_without_the_secret_gets_no_further(mock_clock: MockClock, second: bytes) -> None:
     async with ensemble_of(server(1, *SECRET.texts), server(2, *SECRET.texts)) as ensemble:
         stranger = await Stranger(ensemble, 1).say(framed(hello_of(2)))
-        [answer] = stranger.hear()
-        assert decode_hello_reply(answer).refusal == ""
+        [reply] = stranger.hear()
+        assert decode_hello_reply(reply).refusal == ""
         await stranger.say(framed(second, message_codec.encode(join(2))))
         [last] = stranger.hear()
         assert b"proof\xc4" not in last, "it proves nothing to who has proved nothing"
@@ -167,12 +167,12 @@ async def _eavesdrop(ensemble: Ensemble) -> tuple[bytes, bytes]:
     """What a server that knows the secret says when it is let in."""
     hello = hello_of(2)
     member = await Stranger(ensemble, 1).say(framed(hello))
-    [answer] = member.hear()
-    proofs = encode_fields({"proofs": SECRET.prove(DIALLED, hello, answer)})
+    [reply] = member.hear()
+    proofs = encode_fields({"proofs": SECRET.prove(DIALLED, hello, reply)})
     await member.say(framed(proofs))
     [verdict] = member.hear()
     fields = decode_fields(verdict)
-    assert SECRET.matching([fields["proof"]], WAS_DIALLED, hello, answer, b"") is not None
+    assert SECRET.matching([fields["proof"]], WAS_DIALLED, hello, reply, b"") is not None
     assert ensemble[1].links[-1][0] == "accepted"
     member.close()
     await ensemble.settle()
@@ -302,5 +302,5 @@ async def test_what_a_later_version_adds_to_an_introduction_is_passed_over() -> 
     assert decode_hello(encode_hello(hello)) == hello
     nowhere = hello._replace(addresses=())
     assert decode_hello(encode_hello(nowhere)) == nowhere
-    answer = HelloReply(VERSION, 2, b"", "", said)
-    assert decode_hello_reply(encode_hello_reply(answer)) == answer
+    reply = HelloReply(VERSION, 2, b"", "", said)
+    assert decode_hello_reply(encode_hello_reply(reply)) == reply

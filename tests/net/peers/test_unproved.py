@@ -62,8 +62,8 @@ async def test_a_stranger_is_disconnected_with_one_line(
 
 async def test_who_is_refused_is_told_why(three: Ensemble) -> None:
     stranger = await Stranger(three, 1).say(_hello(sender=9))
-    [answer] = stranger.hear()
-    assert decode_hello_reply(answer).refusal == "server 9 is not a member of this ensemble"
+    [reply] = stranger.hear()
+    assert decode_hello_reply(reply).refusal == "server 9 is not a member of this ensemble"
     stranger.close()
 
 

@@ -39,8 +39,8 @@ def test_a_list_of_children_too_long_for_any_client_is_an_error_that_the_log_exp
     client.create(b"/p")
     for number in range(20):
         client.create(b"/p/%046d" % number)
-    answer = client.get_children(b"/p")
-    assert answer.code == MARSHALLING_ERROR
+    reply = client.get_children(b"/p")
+    assert reply.code == MARSHALLING_ERROR
     (notice,) = world.replica.notices
     assert "/p has 1004 bytes" in notice
     assert "GET_CHILDREN" in notice

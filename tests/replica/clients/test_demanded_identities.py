@@ -28,8 +28,8 @@ def stranger() -> Client:
 )
 def test_without_it_the_first_request_is_refused_and_the_last(stranger: Client, xid: int, opcode: int) -> None:
     stranger.request(opcode, PathWatchRequest(b"/", False).encode(), xid)
-    (answer,) = stranger.answers()
-    assert (answer.xid, answer.zxid, answer.code, answer.body) == (xid, 0, -124, b"")
+    (reply,) = stranger.answers()
+    assert (reply.xid, reply.zxid, reply.code, reply.body) == (xid, 0, -124, b"")
     assert stranger.is_ended
     assert stranger.session_id in stranger.world.tree.sessions
 
@@ -48,7 +48,7 @@ def test_requests_right_after_the_proof_are_served(stranger: Client) -> None:
     data = b"".join(map(jute.buffer, frames))
     for byte in data:
         stranger.receive(bytes([byte]))
-    assert [(answer.xid, answer.code) for answer in stranger.answers()] == [(XID_AUTH, 0), (1, 0)]
+    assert [(reply.xid, reply.code) for reply in stranger.answers()] == [(XID_AUTH, 0), (1, 0)]
 
 
 def test_a_proof_that_fails_is_an_ordinary_failure(stranger: Client) -> None:

@@ -74,4 +74,4 @@ def test_a_write_that_another_one_under_way_allows_is_not_refused() -> None:
     client.send.set_data(b"/closed", b"x")
     client.send.get_data(b"/open")
     ensemble.settle()
-    assert [(answer.xid, answer.code) for answer in client.answers()] == [(1, 0), (2, NO_AUTH), (3, 0)]
+    assert [(reply.xid, reply.code) for reply in client.answers()] == [(1, 0), (2, NO_AUTH), (3, 0)]

@@ -28,7 +28,7 @@ def ask(client: Client) -> int:
 
 
 def outcome(client: Client) -> list[tuple[int, int]]:
-    return [(answer.xid, answer.code) for answer in client.answers()]
+    return [(reply.xid, reply.code) for reply in client.answers()]
 
 
 def test_a_server_that_offers_none_answers_as_to_any_unknown_opcode(world: World) -> None:

@@ -115,7 +115,7 @@ def test_where_an_identity_is_demanded_a_login_does_not_keep_a_session_either() 
 
 def test_a_declined_sasl_exchange_that_goes_on_ends_the_connection(client: Client) -> None:
     client.receive(frame(1, Opcode.SASL, SASL))
-    assert [answer.code for answer in client.answers()] == [0]
+    assert [reply.code for reply in client.answers()] == [0]
     client.receive(frame(2, Opcode.SASL, SASL))
     assert client.is_ended
     assert not client.frames()

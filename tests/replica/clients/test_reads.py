@@ -44,8 +44,8 @@ def test_children_come_with_and_without_stat(client: Client) -> None:
 
 def test_a_read_of_a_bad_path_finds_nothing(client: Client) -> None:
     for path in (b"/a/", b"a", b"//", b"/.", b"/\x01"):
-        answers = [client.get_data(path), client.exists(path), client.get_children(path), client.get_acl(path)]
-        assert [answer.code for answer in answers] == [NO_NODE] * 4
+        replies = [client.get_data(path), client.exists(path), client.get_children(path), client.get_acl(path)]
+        assert [reply.code for reply in replies] == [NO_NODE] * 4
 
 
 def test_the_empty_path_is_the_root(client: Client) -> None:
@@ -80,8 +80,8 @@ def test_get_acl_needs_read_or_admin_and_shows_secrets_to_admins_only(client: Cl
     secret = digest_id(b"user:secret")
     entries = ((31, "digest", secret), (1, "ip", "127.0.0.1"))
     client.create(b"/n", acl=entries)
-    answer = client.get_acl(b"/n")
-    assert answer.acl == ((31, "digest", "user:x"), (1, "ip", "127.0.0.1"))
+    reply = client.get_acl(b"/n")
+    assert reply.acl == ((31, "digest", "user:x"), (1, "ip", "127.0.0.1"))
     client.add_auth("digest", b"user:secret")
     assert client.get_acl(b"/n").acl == entries
     assert client.get_acl(b"/n").stat == client.stat(b"/n")
@@ -91,8 +91,8 @@ def test_get_acl_needs_read_or_admin_and_shows_secrets_to_admins_only(client: Cl
 
 def test_an_extra_acl_does_not_show_in_the_data(client: Client) -> None:
     client.create(b"/n", b"data", acl=((31, "ip", "127.0.0.1"),))
-    answer = client.get_data(b"/n")
-    assert (answer.data, len(answer.body)) == (b"data", 4 + 4 + 68)
+    reply = client.get_data(b"/n")
+    assert (reply.data, len(reply.body)) == (b"data", 4 + 4 + 68)
 
 
 # --- identities -----------------------------------------------------------------------------------
@@ -129,7 +129,7 @@ def test_a_read_that_waits_is_answered_under_the_identities_it_was_asked_with(cl
     client.add_auth("digest", b"user:secret")
     client.send.get_data(b"/n")
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, NO_AUTH, 0]
+    assert [reply.code for reply in client.answers()] == [0, NO_AUTH, 0]
 
 
 # --- ephemerals -----------------------------------------------------------------------------------
@@ -154,8 +154,8 @@ def test_get_ephemerals_gives_ones_own_by_a_plain_prefix(client: Client) -> None
 
 def test_add_watch_answers_with_a_number_and_does_not_look_at_the_path(client: Client) -> None:
     for mode in (0, 1):
-        answer = client.add_watch(b"/none", mode)
-        assert (answer.code, answer.number, len(answer.body)) == (0, 0, 4)
+        reply = client.add_watch(b"/none", mode)
+        assert (reply.code, reply.number, len(reply.body)) == (0, 0, 4)
 
 
 def test_watches_are_checked_and_removed_without_an_event(client: Client) -> None:
@@ -194,7 +194,7 @@ def test_what_happened_while_a_client_was_away_is_told_before_the_answer(history
             child=(b"/same", b"/parent", b"/gone"),
         )
     )
-    *events, answer = again.take()
+    *events, reply = again.take()
     assert events == [
         (DATA_CHANGED, b"/changed", -1),
         (DELETED, b"/gone", -1),
@@ -202,7 +202,7 @@ def test_what_happened_while_a_client_was_away_is_told_before_the_answer(history
         (CHILDREN_CHANGED, b"/parent", -1),
         (DELETED, b"/gone", -1),
     ]
-    assert (answer.code, answer.body) == (0, b"")
+    assert (reply.code, reply.body) == (0, b"")
 
 
 def test_what_did_not_happen_yet_is_watched(history: Client) -> None:

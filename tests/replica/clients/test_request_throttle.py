@@ -23,7 +23,7 @@ def world() -> World:
 
 
 def codes(client: Client) -> list[tuple[int, int]]:
-    return [(answer.xid, answer.code) for answer in client.answers()]
+    return [(reply.xid, reply.code) for reply in client.answers()]
 
 
 def test_turns_come_in_the_order_in_which_was_asked() -> None:
@@ -63,8 +63,8 @@ def test_clients_are_let_in_in_the_order_in_which_they_asked(world: World) -> No
     created = [client.send.create(b"/n-", flags=2) for client in (first, second, first, second, second, first)]
     world.run_disk()
     paths = {1: first.answers(), 2: second.answers()}
-    assert [answer.path for answer in paths[1]] == [b"/n-%010d" % number for number in (0, 2, 5)]
-    assert [answer.path for answer in paths[2]] == [b"/n-%010d" % number for number in (1, 3, 4)]
+    assert [reply.path for reply in paths[1]] == [b"/n-%010d" % number for number in (0, 2, 5)]
+    assert [reply.path for reply in paths[2]] == [b"/n-%010d" % number for number in (1, 3, 4)]
     assert len(created) == 6
 
 
@@ -84,7 +84,7 @@ def test_where_nothing_is_under_way_nobody_waits(world: World) -> None:
     client = world.client()
     assert client.create(b"/a").code == 0
     client.send.get_data(b"/a")
-    assert [answer.code for answer in client.answers()] == [0]
+    assert [reply.code for reply in client.answers()] == [0]
     assert world.replica.stats.requests_queued == 0
 
 
@@ -142,11 +142,11 @@ def test_who_asks_more_than_may_wait_is_not_read_until_it_is_less(
     assert client.is_blocked
     assert client.connection.paused
     world.run_disk()
-    answers = codes(client)
+    replies = codes(client)
     while client.connection.paused and not client.is_blocked:
         client.receive(b"")
-        answers += codes(client)
-    assert answers == [(xid, 0) for xid in range(9, 16)]
+        replies += codes(client)
+    assert replies == [(xid, 0) for xid in range(9, 16)]
 
 
 def test_a_request_that_has_waited_for_too_long_is_refused_in_its_place() -> None:
@@ -258,6 +258,6 @@ def test_answers_are_those_of_a_server_without_limits() -> None:
         return [client.answers() for client in clients]
 
     def without_zxids(answers: list[list[Answer]]) -> list[list[tuple[int, int, int]]]:
-        return [[(answer.xid, answer.code, len(answer.body)) for answer in each] for each in answers]
+        return [[(reply.xid, reply.code, len(reply.body)) for reply in each] for each in answers]
 
     assert without_zxids(play(World(requests=RequestLimits(1)))) == without_zxids(play(World()))

@@ -193,10 +193,10 @@ def test_a_session_that_comes_back_elsewhere_belongs_there(leader: Leader) -> No
     session = leader.session()
     for ticket, password, granted_ms in ((1, b"p" * 16, 4_000), (2, b"x" * 16, 0)):
         leader.hears(Revalidate(REVALIDATE, ticket, session, 4_000, password), link=OTHER_LINK, server_id=3)
-        link, answer = leader.others.said.pop()
+        link, reply = leader.others.said.pop()
         assert link == OTHER_LINK
-        assert isinstance(answer, Revalidated)
-        assert (answer.ticket, answer.timeout_ms) == (ticket, granted_ms)
+        assert isinstance(reply, Revalidated)
+        assert (reply.ticket, reply.timeout_ms) == (ticket, granted_ms)
     assert leader.leading.owners[session] == 3
     assert leader.replica.tracker.timeout_ms(session) == 4_000
 
@@ -231,7 +231,7 @@ def test_a_sync_waits_for_what_is_proposed_and_for_a_quorum(leader: Leader) -> N
         first()
         assert client.answers() == []
         second()
-        assert [answer.code for answer in client.answers()] == [0, 0]
+        assert [reply.code for reply in client.answers()] == [0, 0]
         other.answers()
 
 
@@ -255,7 +255,7 @@ def test_a_sync_of_a_client_that_left_holds_nobody_up(leader: Leader) -> None:
     client.send.sync(b"/")
     gone.vanish()
     leader.leading.on_confirmed(2)
-    assert [answer.code for answer in client.answers()] == [0]
+    assert [reply.code for reply in client.answers()] == [0]
     assert gone.output() == b""
 
 

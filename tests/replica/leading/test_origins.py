@@ -59,7 +59,7 @@ def test_within_one_group_each_write_has_the_identities_it_was_asked_under() -> 
     client.add_auth("digest", SECRET)
     client.send.create(b"/after")
     world.run_disk()
-    before, after = [answer.zxid for answer in client.answers()][-2:]
+    before, after = [reply.zxid for reply in client.answers()][-2:]
     assert len(world.segments) == 2, "both went in one group"
     origins = followed(world.segments)
     assert [origins.at(client.session_id, zxid).identities for zxid in (before, after)] == [(), (USER,)]  # type: ignore[union-attr]

@@ -24,22 +24,22 @@ def test_a_create_fills_the_stat_and_counts_in_its_parent(client: Client) -> Non
     client.create(b"/p", b"parent")
     before = client.stat(b"/p")
     client.world.replica.time_ms += 500
-    answer = client.create2(b"/p/n", b"data")
+    reply = client.create2(b"/p/n", b"data")
     time_ms = client.world.replica.time_ms
-    assert answer.stat == (answer.zxid, answer.zxid, time_ms, time_ms, 0, 0, 0, 0, 4, 0, answer.zxid)
-    assert client.stat(b"/p/n") == answer.stat
-    assert client.stat(b"/p") == before._replace(cversion=1, num_children=1, pzxid=answer.zxid)
+    assert reply.stat == (reply.zxid, reply.zxid, time_ms, time_ms, 0, 0, 0, 0, 4, 0, reply.zxid)
+    assert client.stat(b"/p/n") == reply.stat
+    assert client.stat(b"/p") == before._replace(cversion=1, num_children=1, pzxid=reply.zxid)
 
 
 def test_new_data_changes_mzxid_mtime_version_and_length_only(client: Client) -> None:
     client.create(b"/n", b"four")
     before, root = client.stat(b"/n"), client.stat(b"/")
     client.world.replica.time_ms += 500
-    answer = client.set_data(b"/n", b"longer")
+    reply = client.set_data(b"/n", b"longer")
     after = before._replace(
-        mzxid=answer.zxid, mtime_ms=client.world.replica.time_ms, version=1, data_length=len(b"longer")
+        mzxid=reply.zxid, mtime_ms=client.world.replica.time_ms, version=1, data_length=len(b"longer")
     )
-    assert answer.stat == client.stat(b"/n") == after
+    assert reply.stat == client.stat(b"/n") == after
     assert client.stat(b"/") == root
 
 
@@ -52,8 +52,8 @@ def test_a_new_acl_changes_aversion_only(client: Client) -> None:
     client.create(b"/n", b"x")
     before, root = client.stat(b"/n"), client.stat(b"/")
     client.world.replica.time_ms += 500
-    answer = client.set_acl(b"/n", ((31, "ip", "127.0.0.1"),))
-    assert answer.stat == client.stat(b"/n") == before._replace(aversion=1)
+    reply = client.set_acl(b"/n", ((31, "ip", "127.0.0.1"),))
+    assert reply.stat == client.stat(b"/n") == before._replace(aversion=1)
     assert client.stat(b"/") == root
     assert client.get_data(b"/n").data == b"x"
 
@@ -62,9 +62,9 @@ def test_a_delete_counts_in_its_parent_as_a_change_of_children(client: Client) -
     client.create(b"/p")
     client.create(b"/p/n")
     before = client.stat(b"/p")
-    answer = client.delete(b"/p/n")
-    assert answer.body == b""
-    assert client.stat(b"/p") == before._replace(cversion=2, num_children=0, pzxid=answer.zxid)
+    reply = client.delete(b"/p/n")
+    assert reply.body == b""
+    assert client.stat(b"/p") == before._replace(cversion=2, num_children=0, pzxid=reply.zxid)
 
 
 def test_a_grandchild_concerns_its_parent_only(client: Client) -> None:
@@ -139,7 +139,7 @@ def test_creates_under_way_are_counted(client: Client) -> None:
     client.send.delete(b"/p/s0000000000")
     client.send.create(b"/p/s", flags=SEQUENTIAL)
     client.world.run_disk()
-    paths = [answer.path for answer in client.answers() if answer.body]
+    paths = [reply.path for reply in client.answers() if reply.body]
     assert paths == [b"/p/s%010d" % number for number in range(4)]
 
 
@@ -174,7 +174,7 @@ def test_a_version_under_way_counts(client: Client) -> None:
     client.send.set_data(b"/n", b"2", version=0)
     client.send.set_data(b"/n", b"3", version=1)
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, BAD_VERSION, 0]
+    assert [reply.code for reply in client.answers()] == [0, BAD_VERSION, 0]
 
 
 # --- which fault is told --------------------------------------------------------------------------
@@ -254,8 +254,8 @@ def test_a_plain_create_takes_the_quick_way_and_the_general_one_makes_the_same_o
 )
 def test_faults_of_a_create(fenced: Client, path: bytes, flags: int, acl: object, code: int) -> None:
     records = dict(fenced.world.tree.records)
-    answer = fenced.create(path, flags=flags, acl=acl)
-    assert (answer.code, answer.body) == (code, b"")
+    reply = fenced.create(path, flags=flags, acl=acl)
+    assert (reply.code, reply.body) == (code, b"")
     assert fenced.world.tree.records == records
 
 
@@ -271,7 +271,7 @@ def test_nothing_lives_under_an_ephemeral_that_is_under_way(client: Client) -> N
     client.send.create(b"/e", flags=EPHEMERAL)
     client.send.create(b"/e/n")
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, NO_CHILDREN_FOR_EPHEMERALS]
+    assert [reply.code for reply in client.answers()] == [0, NO_CHILDREN_FOR_EPHEMERALS]
 
 
 def test_containers_and_ttl_znodes_have_children(client: Client) -> None:
@@ -364,7 +364,7 @@ def test_a_write_is_judged_by_the_acl_that_is_under_way(client: Client) -> None:
     client.send.set_data(b"/n", b"x")
     client.send.set_acl(b"/n", OPEN_ACL)
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, NO_AUTH, NO_AUTH]
+    assert [reply.code for reply in client.answers()] == [0, NO_AUTH, NO_AUTH]
 
 
 def test_the_super_user_may_everything(make_world: type[World]) -> None:
@@ -391,6 +391,6 @@ def test_an_acl_of_perms_zero_and_unknown_bits_is_kept(client: Client) -> None:
 
 @pytest.mark.parametrize("opcode", [Opcode.CREATE, Opcode.CREATE2])
 def test_create2_answers_with_the_stat(client: Client, opcode: int) -> None:
-    answer = client.create(b"/a") if opcode == Opcode.CREATE else client.create2(b"/a")
-    assert answer.path == b"/a"
-    assert len(answer.body) == 6 + (68 if opcode == Opcode.CREATE2 else 0)
+    reply = client.create(b"/a") if opcode == Opcode.CREATE else client.create2(b"/a")
+    assert reply.path == b"/a"
+    assert len(reply.body) == 6 + (68 if opcode == Opcode.CREATE2 else 0)

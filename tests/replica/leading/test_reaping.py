@@ -77,7 +77,7 @@ def test_a_child_under_way_saves_its_container(keeper: Client) -> None:
     keeper.send.create(b"/c/n")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [answer.code for answer in keeper.answers()] == [0]
+    assert [reply.code for reply in keeper.answers()] == [0]
     assert keeper.exists(b"/c/n").code == 0
 
 
@@ -87,7 +87,7 @@ def test_new_data_under_way_saves_a_ttl_znode(keeper: Client) -> None:
     keeper.send.set_data(b"/t", b"still needed")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [answer.code for answer in keeper.answers()] == [0]
+    assert [reply.code for reply in keeper.answers()] == [0]
     assert keeper.exists(b"/t").code == 0
 
 
@@ -100,7 +100,7 @@ def test_an_ordinary_znode_under_way_in_the_place_of_a_container_is_not_reaped(k
     keeper.send.create(b"/c", b"precious")
     keeper.world.pass_time(1)
     keeper.world.run_disk()
-    assert [answer.code for answer in keeper.answers()] == [0, 0]
+    assert [reply.code for reply in keeper.answers()] == [0, 0]
     assert keeper.get_data(b"/c").data == b"precious"
 
 

@@ -39,8 +39,8 @@ def request(
 def reconfig(client: Client, *arguments: str | None, **named: object) -> Answer:
     client.request(Opcode.RECONFIG, request(*arguments, **named))  # type: ignore[arg-type]
     client.world.run_disk()
-    (answer,) = client.answers()
-    return answer
+    (reply,) = client.answers()
+    return reply
 
 
 def line(server_id: int, role: str = "participant") -> str:
@@ -81,18 +81,18 @@ def test_a_server_joins_and_leaves(ensemble: Ensemble, where: str) -> None:
     joiner = join(ensemble, 4)
     client = (ensemble.leader() if where == "leader" else ensemble.followers()[0]).client()
     client.get_data(CONFIG, watch=True)
-    answer = reconfig(client, line(4))
-    assert answer.code == 0
-    body = DataResponse.decode(Reader(answer.body))
+    reply = reconfig(client, line(4))
+    assert reply.code == 0
+    body = DataResponse.decode(Reader(reply.body))
     assert body.data is not None
     assert body.data.decode().split("\n") == [line(n).replace(";", ";0.0.0.0:") for n in (1, 2, 3, 4)] + [
-        f"version={answer.zxid:x}"
+        f"version={reply.zxid:x}"
     ]
-    assert (body.stat.mzxid, body.stat.version) == (answer.zxid, -1)
+    assert (body.stat.mzxid, body.stat.version) == (reply.zxid, -1)
     assert client.events() == [(3, CONFIG)]
-    assert client.get_data(CONFIG).body == answer.body
+    assert client.get_data(CONFIG).body == reply.body
     assert joiner.peer.config.voters == {1, 2, 3, 4}
-    assert reconfig(client, None, "4", version=answer.zxid).code == 0
+    assert reconfig(client, None, "4", version=reply.zxid).code == 0
     assert ensemble.leader().peer.config.voters == {1, 2, 3}
     ensemble.settle()
     assert ensemble.leader().client().create(b"/a").code == 0
@@ -149,8 +149,8 @@ def test_an_observer_that_a_quorum_would_need_is_made_a_voter_in_two_steps() -> 
 def test_all_members_are_replaced_at_once(ensemble: Ensemble) -> None:
     join(ensemble, 4)
     client = ensemble.leader().client()
-    answer = reconfig(client, None, None, ",".join([line(1), line(2), line(4), line(3, "observer")]))
-    assert answer.code == 0
+    reply = reconfig(client, None, None, ",".join([line(1), line(2), line(4), line(3, "observer")]))
+    assert reply.code == 0
     ensemble.pass_time(3_000)
     leader = ensemble.leader()
     assert leader.peer.config.voters == {1, 2, 4}
@@ -190,7 +190,7 @@ def test_a_request_that_cannot_be_read_is_refused(ensemble: Ensemble) -> None:
     client = ensemble.leader().client()
     client.request(Opcode.RECONFIG, b"\0")
     ensemble.settle()
-    assert [answer.code for answer in client.answers()] == [MARSHALLING]
+    assert [reply.code for reply in client.answers()] == [MARSHALLING]
 
 
 def test_who_missed_that_the_others_were_replaced_is_a_quorum_with_one_of_the_new(ensemble: Ensemble) -> None:
@@ -220,7 +220,7 @@ def test_a_change_stands_alone_in_its_segment(ensemble: Ensemble) -> None:
     client.send.create(b"/3")
     client.send.create(b"/4")
     ensemble.settle()
-    assert [answer.code for answer in client.answers()] == [0] * 5
+    assert [reply.code for reply in client.answers()] == [0] * 5
     kinds = [[txn[0] for txn in segment.txns(one)] for one in leader.disk.segments[-3:]]
     assert kinds == [[CREATE, CREATE], [RECONFIG], [CREATE, CREATE]]
     ensemble.check()

@@ -99,7 +99,7 @@ def test_no_other_write_grows_the_tree_for_nothing(client: Client) -> None:
         client.create_container(b"/b"),
         client.multi(Ops.check(b"/a"), Ops.delete(first), Ops.create(first, bytes(1_000))),
     ]
-    assert [answer.code for answer in refused] == [SYSTEM_ERROR] * 5
+    assert [reply.code for reply in refused] == [SYSTEM_ERROR] * 5
 
 
 def test_the_reserve_is_whole_again_when_the_tree_has_had_room(client: Client) -> None:
@@ -186,7 +186,7 @@ def test_a_leader_that_is_swamped_refuses_what_would_expand(wordy: Client) -> No
     other.send.create(b"/large", bytes(10_000))
     wordy.send.create(b"/a", acl=AUTH)
     world.run_disk()
-    assert [answer.code for answer in wordy.answers()] == [SYSTEM_ERROR]
+    assert [reply.code for reply in wordy.answers()] == [SYSTEM_ERROR]
 
 
 def test_the_leader_keeps_no_long_identities_of_a_session(wordy: Client) -> None:

@@ -50,7 +50,7 @@ def test_a_segment_has_only_so_many_txns(
         pass
     assert [sealed.last_zxid - sealed.first_zxid + 1 for sealed in client.world.sealed] == counts
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0] * 10
+    assert [reply.code for reply in client.answers()] == [0] * 10
 
 
 def test_a_segment_has_only_so_many_bytes_but_at_least_one_txn(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,10 +33,10 @@ def tree_with(counter: int, acl: tuple[Acl, ...] = records.OPEN_ACL) -> Tree:
     return tree
 
 
-def numbers(answers: list[Answer]) -> list[bytes]:
+def numbers(replies: list[Answer]) -> list[bytes]:
     """What stands after the queue's own name, and after `n-`."""
-    assert all(answer.code == 0 for answer in answers)
-    return [(answer.path or b"").removeprefix(QUEUE + b"/n-") for answer in answers]
+    assert all(reply.code == 0 for reply in replies)
+    return [(reply.path or b"").removeprefix(QUEUE + b"/n-") for reply in replies]
 
 
 def test_one_after_the_other_and_many_at_once_get_the_same_numbers() -> None:
@@ -143,10 +143,10 @@ def test_the_counter_is_the_number_of_creates_in_32_bits(start: int, steps: list
             expected.append(there[-1])
             counter = wrap32(counter + 1)
     world.run_disk()
-    answers = client.answers()
-    assert all(answer.code == 0 for answer in answers)
+    replies = client.answers()
+    assert all(reply.code == 0 for reply in replies)
     assert set(there) == set(world.tree.children.get(QUEUE, ()))
-    created = [path for answer in answers if (path := answer.body[4:]) in expected]
+    created = [path for reply in replies if (path := reply.body[4:]) in expected]
     assert created == expected
     assert (QUEUE in world.tree.overflowed) == (counter < 0)
     replayed = world.check_chain(tree_with(start, acl))

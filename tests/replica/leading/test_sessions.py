@@ -90,7 +90,7 @@ def test_creates_under_way_when_their_session_ends_are_deleted_too(client: Clien
     client.send.delete(b"/old")
     client.send.close()
     client.world.run_disk()
-    assert [answer.code for answer in client.answers()] == [0, 0, 0, 0]
+    assert [reply.code for reply in client.answers()] == [0, 0, 0, 0]
     records = client.world.tree.records
     assert [path in records for path in (b"/old", b"/new", b"/stays")] == [False, False, True]
     assert not client.world.tree.ephemerals
@@ -115,7 +115,7 @@ def test_a_lock_goes_over_within_one_segment(client: Client) -> None:
     client.world.seal()
     assert len(client.world.sealed) == 1
     client.world.finish()
-    assert [answer.code for answer in other.answers()] == [-110, 0]
+    assert [reply.code for reply in other.answers()] == [-110, 0]
     stat = client.world.tree.stat(b"/lock")
     assert (stat.ephemeral_owner, stat.czxid) == (other.session_id, client.world.tree.zxid)
 

@@ -72,7 +72,7 @@ def test_a_server_alone_whose_disk_is_full_tells_its_clients_and_goes_on() -> No
     assert isinstance(first, Append)
     assert isinstance(second, Append)
     lone.member.on_disk_failed(first, True, "no space")
-    assert [answer.code for answer in client.answers()] == [-1, -1, -1]
+    assert [reply.code for reply in client.answers()] == [-1, -1, -1]
     assert client.create(b"/d").zxid == 2
     assert not client.is_ended
 

@@ -53,7 +53,7 @@ def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensembl
     assert [size // 10_000 for size in sent_sizes(ensemble, follower)] == [12, 12, 12]
     for _ in range(4):
         ensemble.settle()
-    assert [(answer.xid, answer.stat.version) for answer in client.answers()] == [(n, n) for n in range(1, 13)]
+    assert [(reply.xid, reply.stat.version) for reply in client.answers()] == [(n, n) for n in range(1, 13)]
     ensemble.check()
 
 

@@ -42,8 +42,8 @@ def test_a_forwarded_write_is_answered_when_its_own_server_has_applied_it(ensemb
     ensemble.held.clear()
     ensemble.settle()
     ensemble.pass_time(1_000)
-    (answer,) = client.answers()
-    assert (answer.code, answer.path, answer.zxid) == (0, b"/a", follower.tree.zxid)
+    (reply,) = client.answers()
+    assert (reply.code, reply.path, reply.zxid) == (0, b"/a", follower.tree.zxid)
 
 
 def test_a_follower_sends_a_lone_answer_early_and_a_leader_tells_its_followers_first(ensemble: Ensemble) -> None:
@@ -71,8 +71,8 @@ def test_what_is_asked_at_once_is_forwarded_together_and_before_what_follows(ens
     ensemble.settle()
     asked = [type(message) for sender, _, message in ensemble.log if sender == follower.server_id]
     assert [kind for kind in asked if kind in (Forward, Forwards, SyncRequest)] == [Forwards, SyncRequest, Forward]
-    assert [answer.code for answer in client.answers()] == [0] * 5
-    assert [answer.code for answer in other.answers()] == [NODE_EXISTS] * 3
+    assert [reply.code for reply in client.answers()] == [0] * 5
+    assert [reply.code for reply in other.answers()] == [NODE_EXISTS] * 3
     ensemble.check()
 
 
@@ -82,9 +82,9 @@ def test_the_answers_at_a_follower_are_those_of_a_server_alone(ensemble: Ensembl
     results: list[list[tuple[int, int]]] = []
     for number, client in enumerate(clients):
         root = b"/%d" % number
-        answers = [client.create(root)]
-        answers += script(client, root)
-        results.append([(answer.code, len(answer.body) - answer.body.count(root)) for answer in answers])
+        replies = [client.create(root)]
+        replies += script(client, root)
+        results.append([(reply.code, len(reply.body) - reply.body.count(root)) for reply in replies])
     assert results[0] == results[2]
     assert results[1] == results[2]
     ensemble.check()
@@ -129,8 +129,8 @@ def script(client: Client, root: bytes) -> list[Answer]:
 def answered(client: Client, opcode: int, body: bytes) -> Answer:
     client.request(opcode, body)
     client.world.run_disk()
-    (answer,) = client.answers()
-    return answer
+    (reply,) = client.answers()
+    return reply
 
 
 def test_requests_of_one_connection_are_answered_in_order_and_see_their_own_writes(ensemble: Ensemble) -> None:
@@ -145,11 +145,11 @@ def test_requests_of_one_connection_are_answered_in_order_and_see_their_own_writ
             sent.append(client.send.set_data(root, b"-", 99))
         sent.append(client.send.get_data(root))
         ensemble.settle()
-        answers = client.answers()
-        assert [answer.xid for answer in answers] == sent
-        reads = [answer.data for answer in answers if len(answer.body) > 72]
+        replies = client.answers()
+        assert [reply.xid for reply in replies] == sent
+        reads = [reply.data for reply in replies if len(reply.body) > 72]
         assert reads == [b"%d" % number for number in range(20)]
-        zxids = [answer.zxid for answer in answers]
+        zxids = [reply.zxid for reply in replies]
         assert zxids == sorted(zxids)
     ensemble.check()
 
@@ -217,10 +217,10 @@ def test_a_later_write_that_is_committed_confirms_a_sync_before_it(ensemble: Ens
     ensemble.held += [Ping]
     sent = [client.send.create(b"/a"), client.send.sync(b"/"), client.send.exists(b"/b"), client.send.create(b"/b")]
     ensemble.turn()
-    answers = client.answers()
-    assert [answer.xid for answer in answers] == sent
-    assert [answer.code for answer in answers] == [0, 0, -101, 0]
+    replies = client.answers()
+    assert [reply.xid for reply in replies] == sent
+    assert [reply.code for reply in replies] == [0, 0, -101, 0]
     ensemble.held.clear()
     client.send.sync()
     ensemble.pass_time(2_000)
-    assert [answer.code for answer in client.answers()] == [0]
+    assert [reply.code for reply in client.answers()] == [0]

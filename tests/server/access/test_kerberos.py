@@ -17,8 +17,8 @@ class StandIn:
 
     initiator = "alice@EXAMPLE.ORG"
 
-    def __init__(self, answers: Sequence[bytes]) -> None:
-        self._answers = list(answers)
+    def __init__(self, responses: Sequence[bytes]) -> None:
+        self._answers = list(responses)
 
     @property
     def is_complete(self) -> bool:
@@ -38,8 +38,8 @@ class StandIn:
         return token[1:]
 
 
-def log_in(monkeypatch: pytest.MonkeyPatch, *answers: bytes) -> KerberosLogIn:
-    monkeypatch.setattr(kerberos, "AcceptingContext", lambda credential: StandIn(answers))
+def log_in(monkeypatch: pytest.MonkeyPatch, *responses: bytes) -> KerberosLogIn:
+    monkeypatch.setattr(kerberos, "AcceptingContext", lambda credential: StandIn(responses))
     return KerberosLogIn(None, str.lower)  # type: ignore[arg-type]
 
 

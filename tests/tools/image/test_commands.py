@@ -71,8 +71,8 @@ def test_an_old_volume_is_left_alone_until_somebody_asks_for_its_data(
 
 def test_a_volume_that_was_only_prepared_holds_nothing_to_take_over(started: Commands, tmp_path: Path) -> None:
     (tmp_path / "version-2").mkdir()
-    for answer in ("", "true"):
-        assert program.main(["start-foreground"], {"ZOO_DATA_DIR": str(tmp_path), "ZKSTORE_IMPORT": answer}) == 0
+    for reply in ("", "true"):
+        assert program.main(["start-foreground"], {"ZOO_DATA_DIR": str(tmp_path), "ZKSTORE_IMPORT": reply}) == 0
     assert started == [["serve"], ["serve"]]
 
 

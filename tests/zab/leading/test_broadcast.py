@@ -178,8 +178,8 @@ def test_a_closed_window_holds_back_and_an_acknowledgement_opens_it() -> None:
     made = [script.propose() for _ in range(4)]
     assert kinds(script.sent(20)) == ["Propose", "Propose"]
     script.disk_all()
-    answers = script.receive(2, ack(E1 + 1))
-    assert [message.segment for message in answers if isinstance(message, m.Propose)] == [made[2].data]
+    replies = script.receive(2, ack(E1 + 1))
+    assert [message.segment for message in replies if isinstance(message, m.Propose)] == [made[2].data]
 
 
 def test_claims_go_to_the_link_that_they_belong_to_only() -> None:

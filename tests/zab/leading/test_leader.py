@@ -28,8 +28,8 @@ E1 = 1 << 32
 def test_who_does_not_fit_is_refused_in_words(join: m.Join, reason: str) -> None:
     script = LeaderScript().begin()
     script.role.accept(20)
-    (answer,) = script.receive(2, join)
-    assert isinstance(answer, m.Refusal) and reason in answer.reason
+    (reply,) = script.receive(2, join)
+    assert isinstance(reply, m.Refusal) and reason in reply.reason
     assert reason in (script.hung_up(20) or "")
     assert script.role.handlers() == []
 

@@ -38,26 +38,26 @@ def point(index: int) -> tuple[int, int]:
 
 @pytest.mark.parametrize("index", range(4))
 def test_from_any_end_of_the_log_a_learner_is_sent_the_rest_and_then_new_leader(index: int) -> None:
-    _, answers = joined(CHAIN, *point(index))
-    sent = [message.segment for message in answers if isinstance(message, m.Propose)]
+    _, replies = joined(CHAIN, *point(index))
+    sent = [message.segment for message in replies if isinstance(message, m.Propose)]
     assert sent == [segment.data for segment in CHAIN[index + 1 :]]
-    assert answers[-1] == m.NewLeader(m.NEW_LEADER, 3, *point(-1))
+    assert replies[-1] == m.NewLeader(m.NEW_LEADER, 3, *point(-1))
 
 
 @pytest.mark.parametrize(("zxid", "kept"), [(E1 + 3, 1), (E1 + 9, 2), (E2 + 7, 3)])
 def test_what_is_no_end_is_cut_to_the_end_before(zxid: int, kept: int) -> None:
-    script, answers = joined(CHAIN, zxid, 99)
-    assert answers == [m.Truncate(m.TRUNCATE, point(kept)[0])]
-    answers = script.receive(3, m.Position(m.POSITION, *point(kept)))
-    assert answers[-1] == m.NewLeader(m.NEW_LEADER, 3, *point(-1))
+    script, replies = joined(CHAIN, zxid, 99)
+    assert replies == [m.Truncate(m.TRUNCATE, point(kept)[0])]
+    replies = script.receive(3, m.Position(m.POSITION, *point(kept)))
+    assert replies[-1] == m.NewLeader(m.NEW_LEADER, 3, *point(-1))
 
 
 def test_a_learner_is_cut_again_until_there_is_a_common_end() -> None:
-    script, answers = joined(CHAIN, E2 + 7, 99)
-    assert answers == [m.Truncate(m.TRUNCATE, E2 + 1)]
+    script, replies = joined(CHAIN, E2 + 7, 99)
+    assert replies == [m.Truncate(m.TRUNCATE, E2 + 1)]
     assert script.receive(3, m.Position(m.POSITION, E1 + 4, 98)) == [m.Truncate(m.TRUNCATE, E1 + 2)]
-    answers = script.receive(3, m.Position(m.POSITION, *point(1)))
-    assert [type(message).__name__ for message in answers] == ["Propose", "Propose", "NewLeader"]
+    replies = script.receive(3, m.Position(m.POSITION, *point(1)))
+    assert [type(message).__name__ for message in replies] == ["Propose", "Propose", "NewLeader"]
 
 
 def test_a_position_that_did_not_go_down_is_refused() -> None:
@@ -67,11 +67,11 @@ def test_a_position_that_did_not_go_down_is_refused() -> None:
 
 
 def test_a_learner_behind_the_beginning_of_the_log_gets_a_snapshot_and_the_rest() -> None:
-    script, answers = joined(CHAIN, *point(0), start=E1 + 2)
-    assert answers == [] and script.all(fx.SendSnapshot) == [fx.SendSnapshot(30, point(0)[0] + 1)]
+    script, replies = joined(CHAIN, *point(0), start=E1 + 2)
+    assert replies == [] and script.all(fx.SendSnapshot) == [fx.SendSnapshot(30, point(0)[0] + 1)]
     script.role.snapshot_sent(30, *point(2))
-    answers = script.receive(3, m.Position(m.POSITION, *point(2)))
-    assert [type(message).__name__ for message in answers] == ["Propose", "NewLeader"]
+    replies = script.receive(3, m.Position(m.POSITION, *point(2)))
+    assert [type(message).__name__ for message in replies] == ["Propose", "NewLeader"]
 
 
 def test_a_learner_may_have_installed_a_snapshot_before_its_sending_is_reported() -> None:
@@ -89,9 +89,9 @@ def test_a_snapshot_that_the_log_does_not_reach_any_more_ends_the_link() -> None
 
 
 def test_another_history_at_the_same_zxid_is_refused_and_never_cut() -> None:
-    script, answers = joined(CHAIN, point(1)[0], 99)
-    assert len(answers) == 1 and isinstance(answers[0], m.Refusal)
-    assert "differ at zxid 0x100000002" in answers[0].reason == script.hung_up(30)
+    script, replies = joined(CHAIN, point(1)[0], 99)
+    assert len(replies) == 1 and isinstance(replies[0], m.Refusal)
+    assert "differ at zxid 0x100000002" in replies[0].reason == script.hung_up(30)
     assert script.all(fx.LogLine)
 
 
@@ -100,8 +100,8 @@ def test_a_rejoining_follower_ahead_of_the_leaders_own_disk_keeps_what_it_has() 
     first, second = script.propose(), script.propose()
     script.role.on_link_broken(20)
     script.join(2, promised=3)
-    answers = script.ack_epoch(2, -1, first.last_zxid, first.crc)
-    assert answers == [
+    replies = script.ack_epoch(2, -1, first.last_zxid, first.crc)
+    assert replies == [
         m.NewLeader(m.NEW_LEADER, 3, first.last_zxid, first.crc),
         m.Propose(m.PROPOSE, second.data, script.core.known_committed, ()),
     ]
@@ -124,14 +124,14 @@ def test_a_learner_very_far_behind_gets_the_tree_where_that_is_less_work(
     script.lead_with_nobody()
     script.join(3)
     script.disk_all()
-    answers = script.ack_epoch(3, 0, *point(0))
+    replies = script.ack_epoch(3, 0, *point(0))
     assert script.all(fx.SendSnapshot) == ([fx.SendSnapshot(30, point(0)[0] + 1, E1 + 5)] if gets_the_tree else [])
     if gets_the_tree:
-        assert answers == []
+        assert replies == []
         script.role.snapshot_sent(30, *point(0))
-        answers = script.receive(3, m.Position(m.POSITION, *point(0)))
+        replies = script.receive(3, m.Position(m.POSITION, *point(0)))
         assert len(script.all(fx.SendSnapshot)) == 1, "what still lacks is sent, or there would be no end to it"
-    sent = [message.segment for message in answers if isinstance(message, m.Propose)]
+    sent = [message.segment for message in replies if isinstance(message, m.Propose)]
     assert sent == [segment.data for segment in CHAIN[1:3]]
 
 
@@ -161,5 +161,5 @@ def test_a_log_purged_under_a_learner_that_is_fed_makes_a_snapshot_of_it() -> No
     assert script.all(fx.SendSnapshot) == [fx.SendSnapshot(30, E1 + 2)], "an older one would take it back"
     script.receive(3, m.Ack(m.ACK, E1 + 1))
     assert script.hung_up(30) is None, "its disk goes on with what it was fed"
-    answers = script.receive(3, m.Position(m.POSITION, *point(2)))
-    assert [type(message).__name__ for message in answers] == ["Propose", "NewLeader"]
+    replies = script.receive(3, m.Position(m.POSITION, *point(2)))
+    assert [type(message).__name__ for message in replies] == ["Propose", "NewLeader"]

@@ -99,13 +99,13 @@ def reduced(pair: Pair, seed: int, count: int, script: Sequence[Step], indexes: 
     return "\n".join(lines)
 
 
-def summary(answers: Counter[tuple[str, int]], scripts: int, differing: int, seconds: float) -> str:
+def summary(replies: Counter[tuple[str, int]], scripts: int, differing: int, seconds: float) -> str:
     """What was asked how often, and which codes came back."""
     lines = []
-    for name in sorted({name for name, _ in answers}):
-        codes = sorted((code, times) for (each, code), times in answers.items() if each == name)
+    for name in sorted({name for name, _ in replies}):
+        codes = sorted((code, times) for (each, code), times in replies.items() if each == name)
         lines.append(f"{name:>24}: " + ", ".join(f"{code} {times}x" for code, times in reversed(codes)))
-    asked = sum(times for (name, _), times in answers.items() if name != "event")
+    asked = sum(times for (name, _), times in replies.items() if name != "event")
     lines.append(f"{asked} requests in {scripts} scripts, {differing} of them with a difference, {seconds:.0f} s")
     return "\n".join(lines)
 

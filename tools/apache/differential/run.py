@@ -85,14 +85,14 @@ class Pair:
 
 def _merge(sides: Sequence[Side], steps: Sequence[Step]) -> list[Log]:
     """What each side saw of the steps that have begun: on their own connection first, then on all."""
-    answers = [side.end(steps) for side in sides]
+    replies = [side.end(steps) for side in sides]
     for side in sides:
         if any(isinstance(step, SendRequest) and step.hangs_up for step in steps):
             side.hang_up(steps[0].link)
         side.send_fences()
     logs = [side.read_fences() for side in sides]
     link = steps[0].link
-    return [{**log, link: [*answer, *log.get(link, [])]} for answer, log in zip(answers, logs, strict=True)]
+    return [{**log, link: [*reply, *log.get(link, [])]} for reply, log in zip(replies, logs, strict=True)]
 
 
 def bursts(script: Sequence[Step]) -> Iterator[tuple[int, list[Step]]]:

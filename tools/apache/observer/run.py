@@ -118,10 +118,10 @@ class ObservingServer(ServerProcess):
     def figures(self) -> dict[str, str]:
         """Its answer to mntr; empty while it does not answer."""
         try:
-            answer = four_letter_word(self.address, b"mntr").decode()
+            reply = four_letter_word(self.address, b"mntr").decode()
         except OSError:
             return {}
-        return dict(re.findall(r"^(\S+)\t(.*)$", answer, re.MULTILINE))
+        return dict(re.findall(r"^(\S+)\t(.*)$", reply, re.MULTILINE))
 
     def complaints(self) -> list[str]:
         """What it logged as an error, or wrote beside its log."""

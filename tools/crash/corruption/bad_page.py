@@ -110,8 +110,8 @@ def _serve(device: int, file: int, page: int) -> NoReturn:
             request = os.read(device, _DATA_BYTES_MAX + PAGE_BYTES)
             _, opcode, unique, _, _, _, _, _, _ = _IN.unpack_from(request)
             if opcode not in (_FORGET, _INTERRUPT):
-                code, answer = _answer(opcode, request[_IN.size :], file, page)
-                os.write(device, _OUT.pack(_OUT.size + len(answer), -code, unique) + answer)
+                code, reply = _answer(opcode, request[_IN.size :], file, page)
+                os.write(device, _OUT.pack(_OUT.size + len(reply), -code, unique) + reply)
     finally:
         os._exit(0)
 

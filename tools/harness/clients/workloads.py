@@ -123,8 +123,8 @@ class Actor:
             return
         self._answers.append(call)
         if len(self._answers) == self._due:
-            answers, self._answers = self._answers, []
-            self._advance(answers)
+            replies, self._answers = self._answers, []
+            self._advance(replies)
 
     def told(self, event_type: int, path: bytes) -> None:
         """A recipe may wait for one."""
@@ -192,12 +192,12 @@ class Actor:
         self._recipe = recipe
         self._take(next(recipe))
 
-    def _advance(self, answers: list[Call]) -> None:
+    def _advance(self, replies: list[Call]) -> None:
         self._awaits = False
         recipe = self._recipe
         assert recipe is not None, "nothing is under way"
         try:
-            step = recipe.send(answers)
+            step = recipe.send(replies)
         except StopIteration:
             self._recipe = None
             self._later(int(self._random.expovariate(1 / self._think_us)) + 1)

@@ -94,10 +94,10 @@ class AcknowledgedWrites:
         """Note what a request does to a znode that only one client writes; before it is answered, it may have."""
         values = self.may_hold.setdefault(path, {None})
         values.add(value)
-        answer = await request
+        reply = await request
         self.may_hold[path] = {value}
         self.answered()
-        return answer
+        return reply
 
     def answered(self) -> None:
         """A write of any kind was acknowledged."""

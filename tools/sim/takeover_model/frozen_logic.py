@@ -29,8 +29,8 @@ def freeze(decider: ParticipantState | Coordinator) -> Frozen:
 def after(frozen: Frozen, method: str, *arguments: Any) -> tuple[Frozen, Any]:
     """The state after a call, and what the call returns."""
     decider = pickle.loads(frozen)
-    answer = getattr(decider, method)(*arguments)
-    return freeze(decider), answer
+    reply = getattr(decider, method)(*arguments)
+    return freeze(decider), reply
 
 
 @lru_cache(maxsize=1 << 18)

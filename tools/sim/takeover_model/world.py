@@ -265,14 +265,14 @@ class Unfolding:
     def _decide(self, number: int, method: str, *arguments: object) -> str:
         """Have the real code decide, and its note on disk."""
         successor = self._successors[number]
-        decider, answer = frozen_logic.after(successor.decider, method, *arguments)
+        decider, reply = frozen_logic.after(successor.decider, method, *arguments)
         part = frozen_logic.succession(decider)
         has_succeeded = part.stage is TakeoverStage.SUCCEEDED
         note = None if part.founding is None else (part.founding, has_succeeded)
         self._successors[number] = successor._replace(decider=decider, note=note)
         if has_succeeded and self._old.links[self._voters + number] is not None:
             self._old = apache_model.lose(self._old, self._voters + number)
-        return str(answer or "")
+        return str(reply or "")
 
     # --- the command ------------------------------------------------------------------------------
 

@@ -84,10 +84,10 @@ class SimulatedFiles:
 
     def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
         """The first part of what a mirror has missed; None if the log cannot give it."""
-        asker = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
         try:
             return missed.next_piece(
-                cast("Files", self), cast("missed.PastAcls", self), gap, asker, replica.tree.records.get
+                cast("Files", self), cast("missed.PastAcls", self), gap, access, replica.tree.records.get
             )
         except (StorageError, DamageError):
             return None

@@ -230,9 +230,9 @@ class Node:
         host = self.host
         if host is None or self.is_paused:
             return False
-        answer: list[bool] = []
-        self._step(lambda: answer.append(action(host)), ())
-        return answer == [True]
+        reply: list[bool] = []
+        self._step(lambda: reply.append(action(host)), ())
+        return reply == [True]
 
     def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         host = self.host

@@ -199,10 +199,10 @@ class TakeoverDriver:
             elif isinstance(action, ReleaseVoter):
                 await machine.send("go")
             elif isinstance(action, KillVoter):
-                answer = await machine.send("kill" if takeover.step is Step.KILLING else "end")
-                while answer == "paused":  # a late reply to an earlier `pause`
-                    answer = await machine.receive()
-                if answer == "killed":
+                reply = await machine.send("kill" if takeover.step is Step.KILLING else "end")
+                while reply == "paused":  # a late reply to an earlier `pause`
+                    reply = await machine.receive()
+                if reply == "killed":
                     self.pause_ms = int((trio.current_time() - self._stopped_s) * 1000)
                     takeover.killed(action.voter)
                 else:

@@ -93,31 +93,31 @@ class OldMachine:
             if not data or len(self._unread) > _BYTES_MAX:
                 raise self._failure(_ENDED)
             self._unread += data
-        answer, _, self._unread = self._unread.partition(b"\n")
-        return answer.decode(errors="replace").strip()
+        reply, _, self._unread = self._unread.partition(b"\n")
+        return reply.decode(errors="replace").strip()
 
     async def expect(self, word: str, wanted: str) -> None:
         """Send a command, and raise MachineError unless the reply is `wanted`."""
-        answer = await self.send(word)
-        if answer != wanted:
-            raise self._failure(answer)
+        reply = await self.send(word)
+        if reply != wanted:
+            raise self._failure(reply)
 
     async def check(self, leader: OldServer) -> None:
         """Check that the server runs, may be killed, and follows the leader. Call this first. Raises MachineError."""
-        answer = await self.receive()
-        if answer != "here":
-            raise self._failure(answer)
+        reply = await self.receive()
+        if reply != "here":
+            raise self._failure(reply)
         await self.expect("check", "able")
         if self.server.is_voter and self.server != leader:
             await self.expect(f"look {leader.peer_port:04X}", "follows")
 
-    def _failure(self, answer: str) -> MachineError:
+    def _failure(self, reply: str) -> MachineError:
         unknown = (
-            f"the shell there answers {answer[:80]!r}",
+            f"the shell there answers {reply[:80]!r}",
             "--run must pass its last argument to sh, and print nothing",
         )
-        what, advice = _FAILURES.get(answer, unknown)
-        if self._errors is not None and answer != "astray":
+        what, advice = _FAILURES.get(reply, unknown)
+        if self._errors is not None and reply != "astray":
             self._errors.seek(0)
             lines = self._errors.read().decode(errors="replace").strip().splitlines()
             what += f" ({lines[-1].strip()})" if lines else ""

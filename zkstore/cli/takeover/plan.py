@@ -51,8 +51,8 @@ async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None
     async def ask(address: Address) -> None:
         try:
             with trio.move_on_after(_CALL_TIMEOUT_S):
-                answer = await succession_call.call(*address, {"verb": succession_call.STATUS}, tls)
-                by_address[address] = NewServer(address, answer)
+                reply = await succession_call.call(*address, {"verb": succession_call.STATUS}, tls)
+                by_address[address] = NewServer(address, reply)
         except ProtocolError as error:
             by_address[address] = NewServer(address, {}, f"{error}{call_trouble.tls_hint(tls)}")
         except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name.

@@ -24,10 +24,10 @@ async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) ->
             for path in part:
                 group.start_soon(_ask_one, ask, path, results)
         for path in part:
-            answer = results.pop(path)
-            if isinstance(answer, ZkStoreError):
-                raise answer
-            yield path, answer
+            reply = results.pop(path)
+            if isinstance(reply, ZkStoreError):
+                raise reply
+            yield path, reply
 
 
 async def subtree(
@@ -41,9 +41,9 @@ async def subtree(
     while level:
         below: list[str] = []
         async with aclosing(pipelined(level, ask)) as answered:
-            async for path, answer in answered:
-                if answer is not None:
-                    value, names = answer
+            async for path, reply in answered:
+                if reply is not None:
+                    value, names = reply
                     yield path, value
                     below += [("" if path == "/" else path) + "/" + name for name in names]
         level = list(filter(is_wanted, below))

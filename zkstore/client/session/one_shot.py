@@ -131,10 +131,10 @@ class OneShotSession:
             self._connection.stream.settimeout(self._heartbeat.silence_s_max)
             await self._connection.send(b"".join(frames))
             for xid, request in zip(xids, requests, strict=True):
-                header, answer = await self._answer(xid)
+                header, reply = await self._answer(xid)
                 if request.on_reply is not None:
                     request.on_reply(header.code)
-                replies.append(Reply(header.code, answer))
+                replies.append(Reply(header.code, reply))
         except AuthFailedError as error:
             self._end = error
             raise
@@ -151,14 +151,14 @@ class OneShotSession:
         while True:
             while not self._frames:
                 self._frames = await self._receive()
-            answer = Reader(self._frames.pop(0))
-            header = ReplyHeader.decode(answer)
+            reply = Reader(self._frames.pop(0))
+            header = ReplyHeader.decode(reply)
             if header.xid == XID_AUTH and header.code == AuthFailedError.code:
                 raise auth_rejected_error()
             if header.xid == XID_AUTH and self._identities_sent:
                 self._identities_sent -= 1
             elif header.xid == xid:
-                return header, answer
+                return header, reply
             elif header.xid > xid and header.xid not in (XID_PING, XID_NOTIFICATION):
                 raise ProtocolError(f"a reply to request {header.xid}, which is not the next one")
             # Anything else is skipped, such as the reply to an interrupted request.

@@ -56,13 +56,13 @@ class PingThread:
 
     async def _run(self, near: socket.socket, dial: StreamDialler, address: Address) -> None:
         # Frames are buffered in channels, so that neither direction can block the thread.
-        requests, answers = loops.Mailbox[bytes](), loops.Mailbox[bytes]()
+        requests, replies = loops.Mailbox[bytes](), loops.Mailbox[bytes]()
         session = ServerConnection(await loops.current().adopt(near.dup()))
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._take_requests, session, requests, group.cancel_scope.cancel)
-                group.start_soon(self._serve, dial, address, requests, answers)
-                await _relay(answers, session)
+                group.start_soon(self._serve, dial, address, requests, replies)
+                await _relay(replies, session)
                 group.cancel_scope.cancel()
         finally:
             await session.aclose()
@@ -80,13 +80,13 @@ class PingThread:
         on_end()
 
     async def _serve(
-        self, dial: StreamDialler, address: Address, requests: loops.Mailbox[bytes], answers: loops.Mailbox[bytes]
+        self, dial: StreamDialler, address: Address, requests: loops.Mailbox[bytes], replies: loops.Mailbox[bytes]
     ) -> None:
         try:
             server = ServerConnection(await dial(address))
         except Exception as error:  # noqa: BLE001
             self.error = error
-            answers.close()
+            replies.close()
             return
         try:
             async with anyio.create_task_group() as group:
@@ -95,12 +95,12 @@ class PingThread:
                 try:
                     while True:
                         frames = [frame for frame in await server.receive() if not self._take_own(frame)]
-                        answers.send_nowait(b"".join(map(jute.buffer, frames)))
+                        replies.send_nowait(b"".join(map(jute.buffer, frames)))
                 except (ConnectionLossError, ProtocolError) as error:
                     self.error = error
                 group.cancel_scope.cancel()
         finally:
-            answers.close()
+            replies.close()
             await server.aclose()
 
     async def _keep_alive(self, requests: loops.Mailbox[bytes]) -> None:

@@ -61,17 +61,17 @@ async def _log_in_gssapi(server: str, ask: Ask) -> None:
     from zkstore import gssapi
 
     async def asked(token: bytes) -> bytes:
-        answer = await ask(token)
-        if answer is None:
+        reply = await ask(token)
+        if reply is None:
             raise AuthFailedError(reason=_NOT_OFFERED)
-        return answer
+        return reply
 
     try:
         context = await _run_in_thread(lambda: gssapi.InitiatingContext(gssapi.default_credential(), server))
         token = await _run_in_thread(lambda: context.step(b""))
         while not context.is_complete:
-            answer = await asked(token)
-            token = await _run_in_thread(partial(context.step, answer))
+            reply = await asked(token)
+            token = await _run_in_thread(partial(context.step, reply))
         offered = context.unwrap(await asked(token))
         if not offered or not offered[0] & gssapi.NO_SECURITY_LAYER[0]:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
@@ -102,8 +102,8 @@ async def log_in_first(
 
     async def ask(token: bytes) -> bytes | None:
         await connection.send(jute.buffer(RequestHeader(_XID, Opcode.SASL).encode() + SaslPacket(token).encode()))
-        answer: Reader | None = None
-        while answer is None:
+        reply: Reader | None = None
+        while reply is None:
             for frame in await connection.receive():
                 body = Reader(frame)
                 header = ReplyHeader.decode(body)
@@ -112,8 +112,8 @@ async def log_in_first(
                 elif header.code != 0:
                     raise refusal()
                 else:
-                    answer = body
-        return SaslPacket.decode(answer).token
+                    reply = body
+        return SaslPacket.decode(reply).token
 
     for scheme, credential in identities:
         if scheme == SCHEME:

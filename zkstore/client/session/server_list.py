@@ -187,13 +187,13 @@ async def find_writable(servers: ServerList) -> KnownServer:
 
 
 async def _takes_writes(address: Address, dial: StreamDialler) -> bool:
-    answer = b""
+    reply = b""
     with anyio.move_on_after(_ANSWER_S_MAX), suppress(OSError, ConnectionLossError):
         connection = ServerConnection(await dial(address))
         try:
             await connection.send(_ISRO)
-            while len(answer) < len(_WRITABLE):
-                answer += await connection.receive_bytes()
+            while len(reply) < len(_WRITABLE):
+                reply += await connection.receive_bytes()
         finally:
             await connection.aclose()
-    return answer.startswith(_WRITABLE)
+    return reply.startswith(_WRITABLE)

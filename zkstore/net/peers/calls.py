@@ -78,7 +78,7 @@ class Connector:
             self.reach.missed(server_id, dialler.text, error)
             return None
 
-    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, greeting: PeerAdmission) -> PeerConnection:
+    def outgoing(self, dialled: Dialled, server_id: int, link: int | None, handshake: PeerAdmission) -> PeerConnection:
         """Wrap a dialled socket, and queue its Hello. `link` is None for a gossip connection."""
         tls = None
         if self._dials_tls:
@@ -88,12 +88,12 @@ class Connector:
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
         connection.server_id, connection.link = server_id, link
         connection.purpose = GOSSIP if link is None else LINK
-        connection.handshake = calling = OutgoingHandshake(greeting, connection.purpose, server_id)
+        connection.handshake = calling = OutgoingHandshake(handshake, connection.purpose, server_id)
         connection.outbox.put(calling.hello_bytes)
         return connection
 
     def incoming(
-        self, accepted: socket.socket, where: Address, encryption: Encryption, greeting: PeerAdmission
+        self, accepted: socket.socket, where: Address, encryption: Encryption, handshake: PeerAdmission
     ) -> PeerConnection:
         """Wrap an accepted socket."""
         tls = None
@@ -102,7 +102,7 @@ class Connector:
             tls = PeerTls(self._certificates.context, None)
         connection = PeerConnection(accepted, where, is_dialled=False, tls=tls)
         connection.may_be_plain = encryption is Encryption.EITHER
-        connection.handshake = IncomingHandshake(greeting, partial(self._doubt_of, connection), connection.host)
+        connection.handshake = IncomingHandshake(handshake, partial(self._doubt_of, connection), connection.host)
         return connection
 
     def _doubt_of(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:

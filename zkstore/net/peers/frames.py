@@ -192,9 +192,9 @@ def encode_hello(hello: Hello) -> bytes:
     return packed
 
 
-def encode_hello_reply(answer: HelloReply) -> bytes:
+def encode_hello_reply(reply: HelloReply) -> bytes:
     """Encode the body of the accepting side's first frame."""
-    packed: bytes = msgpack.packb((MAGIC, *answer[:-1], *_if_any(answer.fields)))
+    packed: bytes = msgpack.packb((MAGIC, *reply[:-1], *_if_any(reply.fields)))
     return packed
 
 
@@ -244,8 +244,8 @@ def decode_hello_reply(body: bytes, spoken: Versions = SUPPORTED) -> HelloReply:
     match fields:
         case [int(sender), bytes(ensemble_id), str(refusal), *others]:
             _check(ensemble_id, sender)
-            answer = HelloReply(version, sender, ensemble_id, refusal, _named_fields(others))
-            return answer if refusal else _require_common_version(answer, spoken)
+            reply = HelloReply(version, sender, ensemble_id, refusal, _named_fields(others))
+            return reply if refusal else _require_common_version(reply, spoken)
     raise ProtocolError("its handshake has invalid fields")
 
 

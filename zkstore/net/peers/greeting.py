@@ -106,15 +106,15 @@ class PeerAdmission:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
         return self._refusal(hello)
 
-    def check(self, answer: HelloReply, wanted: int, *, is_proved: bool = True) -> None:
+    def check(self, reply: HelloReply, wanted: int, *, is_proved: bool = True) -> None:
         """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses."""
-        if answer.sender != wanted:
-            raise ProtocolError(f"server {answer.sender} answers there; correct the line server.{wanted}, or its myid")
+        if reply.sender != wanted:
+            raise ProtocolError(f"server {reply.sender} answers there; correct the line server.{wanted}, or its myid")
         if is_proved:
-            self._update_elders(answer.sender, answer.ensemble_id)
-        if answer.refusal:
-            raise ProtocolError(f"it refuses: {answer.refusal!r}")
-        refusal = self._refusal(answer)
+            self._update_elders(reply.sender, reply.ensemble_id)
+        if reply.refusal:
+            raise ProtocolError(f"it refuses: {reply.refusal!r}")
+        refusal = self._refusal(reply)
         if refusal:
             raise ProtocolError(refusal)
 

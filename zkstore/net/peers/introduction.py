@@ -34,17 +34,17 @@ class OutgoingHandshake:
         warning: a log message about a server that is accepted despite a problem, or "".
     """
 
-    def __init__(self, greeting: PeerAdmission, purpose: str, wanted: int) -> None:
+    def __init__(self, handshake: PeerAdmission, purpose: str, wanted: int) -> None:
         self.warning = ""
-        self._greeting = greeting
+        self._greeting = handshake
         self._wanted = wanted
         self._answer = b""
-        self._versions = greeting.ability.versions
-        secret = greeting.secret
-        own_fields = greeting.fields_for(wanted)
+        self._versions = handshake.ability.versions
+        secret = handshake.secret
+        own_fields = handshake.fields_for(wanted)
         if secret is not None:
             own_fields |= {"nonce": proof.new_nonce(), "demands_proof": not secret.is_optional}
-        hello = greeting.hello(purpose, wanted)
+        hello = handshake.hello(purpose, wanted)
         self.hello_bytes = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
 
     def take(self, body: bytes) -> bytes | None:
@@ -52,19 +52,19 @@ class OutgoingHandshake:
         if self._answer:
             self._take_proof(body)
             return None
-        answer = decode_hello_reply(body, self._versions)
+        reply = decode_hello_reply(body, self._versions)
         secret = self._greeting.secret
-        if secret is not None and answer.sender == self._wanted and proof.is_nonce((answer.fields or {}).get("nonce")):
+        if secret is not None and reply.sender == self._wanted and proof.is_nonce((reply.fields or {}).get("nonce")):
             self._answer = body
             proofs = secret.prove(proof.DIALLED, self.hello_bytes, body)
             return encode_fields({"proofs": proofs}, self._versions)
-        if secret is not None and not secret.is_optional and not answer.refusal and answer.sender == self._wanted:
+        if secret is not None and not secret.is_optional and not reply.refusal and reply.sender == self._wanted:
             raise ProtocolError(
                 f"it gives no proof that it belongs to this ensemble: give server {self._wanted} the ensemble's secret "
                 f"({_SETTINGS}), too, or set zkstore.ensembleSecretOptional=true here until all servers have it"
             )
-        self._greeting.check(answer, self._wanted, is_proved=secret is None or secret.is_optional)
-        self._greeting.take_fields(answer.fields)
+        self._greeting.check(reply, self._wanted, is_proved=secret is None or secret.is_optional)
+        self._greeting.take_fields(reply.fields)
         if secret is not None:
             self.warning = f"server {self._wanted} has no secret yet, and is accepted without proof"
         return None
@@ -72,7 +72,7 @@ class OutgoingHandshake:
     def _take_proof(self, body: bytes) -> None:
         secret = self._greeting.secret
         assert secret is not None, "only a server with a secret requests a proof"
-        fields, answer = decode_fields(body, self._versions), decode_hello_reply(self._answer, self._versions)
+        fields, reply = decode_fields(body, self._versions), decode_hello_reply(self._answer, self._versions)
         refusal = str(fields.get("refusal", ""))
         transcript = (self.hello_bytes, self._answer, refusal.encode("utf-8", "replace"))
         is_proved = secret.matching([fields.get("proof")], proof.WAS_DIALLED, *transcript) is not None
@@ -83,7 +83,7 @@ class OutgoingHandshake:
             if not secret.is_optional:
                 raise ProtocolError(self.warning)
         self._greeting.check(
-            answer._replace(refusal=refusal), self._wanted, is_proved=is_proved or (secret.is_optional and not refusal)
+            reply._replace(refusal=refusal), self._wanted, is_proved=is_proved or (secret.is_optional and not refusal)
         )
         self._greeting.take_fields(fields)
 
@@ -107,16 +107,16 @@ class IncomingHandshake:
 
     def __init__(
         self,
-        greeting: PeerAdmission,
+        handshake: PeerAdmission,
         doubt_of: Callable[[Hello, bool], str] = lambda hello, is_proved: "",
         calls_from: str = "",
     ) -> None:
         self.warning = ""
-        self._greeting = greeting
+        self._greeting = handshake
         self._doubt_of = doubt_of
         self._calls_from = calls_from
         self._transcript: tuple[bytes, bytes] | None = None
-        self._versions = greeting.ability.versions
+        self._versions = handshake.ability.versions
 
     def take(self, body: bytes) -> HandshakeResult:
         """Process the caller's next frame, and return the result."""
@@ -148,14 +148,16 @@ class IncomingHandshake:
                 f"secret ({_SETTINGS})"
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
-        answer = self._greeting.hello_reply(refusal, None if hello.fields is None else self._fields_for(hello, refusal))
-        return HandshakeResult(encode_hello_reply(answer), None if refusal else hello, refusal)
+        response = self._greeting.hello_reply(
+            refusal, None if hello.fields is None else self._fields_for(hello, refusal)
+        )
+        return HandshakeResult(encode_hello_reply(response), None if refusal else hello, refusal)
 
-    def _take_proofs(self, body: bytes, first_words: bytes, answer: bytes) -> HandshakeResult:
+    def _take_proofs(self, body: bytes, first_words: bytes, reply: bytes) -> HandshakeResult:
         hello, secret = decode_hello(first_words, self._versions), self._greeting.secret
         assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
-        shared = secret.matching(proofs if isinstance(proofs, list) else (), proof.DIALLED, first_words, answer)
+        shared = secret.matching(proofs if isinstance(proofs, list) else (), proof.DIALLED, first_words, reply)
         if shared is None:
             us = self._greeting.server_id
             self.warning = (
@@ -165,7 +167,7 @@ class IncomingHandshake:
         refusal = self._refusal_of(hello, is_proved=is_proved) if is_proved or secret.is_optional else self.warning
         fields = {"refusal": refusal, **self._fields_for(hello, refusal)}
         if shared is not None:
-            [fields["proof"]] = shared.prove(proof.WAS_DIALLED, first_words, answer, refusal.encode("utf-8", "replace"))
+            [fields["proof"]] = shared.prove(proof.WAS_DIALLED, first_words, reply, refusal.encode("utf-8", "replace"))
         return HandshakeResult(encode_fields(fields, self._versions), None if refusal else hello, refusal)
 
     def _fields_for(self, hello: Hello, refusal: str) -> dict[str, Any]:

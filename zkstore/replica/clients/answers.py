@@ -56,7 +56,7 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: int, op
         connection.reply(xid, -1, UnimplementedError.code, b"")
         return
     try:
-        answer = read(replica, connection, body)
+        reply = read(replica, connection, body)
     except AnswerTooLargeError as error:
         replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error}")
         connection.reply(xid, zxid, error.code, b"")
@@ -65,10 +65,10 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: int, op
     except TruncatedRecordError:
         connection.reply(xid, zxid, MarshallingError.code, b"")
     else:
-        if isinstance(answer, bytes):
-            connection.reply(xid, zxid, 0, answer)
+        if isinstance(reply, bytes):
+            connection.reply(xid, zxid, 0, reply)
         else:
-            connection.reply_in_parts(xid, zxid, 0, answer)
+            connection.reply_in_parts(xid, zxid, 0, reply)
 
 
 def reply_to_write(

@@ -33,11 +33,11 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     word = data[:4]
     if word in replica.words:
         _count_packet(replica, connection)
-        answer = replica.words[word](connection, data[4:])
-        if answer is None:
+        reply = replica.words[word](connection, data[4:])
+        if reply is None:
             connection.inbox = data  # stmk takes an argument, which has not arrived yet.
             return
-        connection.send_frame(answer)
+        connection.send_frame(reply)
         connection.end(None)
         return
     (length,) = INT32.unpack(word)

@@ -114,7 +114,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         if connection.sasl is None:
             connection.sasl = settings.begin(token, replica.make_nonce())
         login = connection.sasl
-        answer = login.step(token)
+        reply = login.step(token)
         if login.user is not None:
             add_identities(replica, connection, acls.sasl_identities(login.user, settings.super_users))
     except AuthFailedError as error:
@@ -128,7 +128,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         connection.reply(xid, 0, code, SaslPacket(None).encode())
         connection.end(f"authentication by sasl {_outcome(error)}")
         return
-    connection.reply(xid, 0, 0, SaslPacket(answer).encode())
+    connection.reply(xid, 0, 0, SaslPacket(reply).encode())
     if login.user is not None:
         events.release_withheld(replica, connection)
 

@@ -107,9 +107,9 @@ def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -
         raise NoAuthError(path)
     if not replica.allows(acl, acls.ADMIN, connection.identities):
         acl = acls.redact(acl)
-    answer = jute.acl(acl) + stat_bytes_of(record)
-    _check_reply_size(replica, path, len(answer))
-    return answer
+    reply = jute.acl(acl) + stat_bytes_of(record)
+    _check_reply_size(replica, path, len(reply))
+    return reply
 
 
 def sync(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
@@ -164,14 +164,14 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
         except RequestError as error:
             results.write(encode_error(error.code))
             continue
-        answer = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, connection, path)
-        size += len(answer)
+        reply = record[: image_end(record)] if opcode == Opcode.GET_DATA else _children(replica, connection, path)
+        size += len(reply)
         _check_reply_size(replica, path, size)  # One small request can name a large znode a thousand times.
         if size > granted:
             granted = size + size // 8  # The buffer over-allocates as it grows.
             _reserve_memory(connection, granted, is_lasting=False)
         results.write(encode_result(opcode, b""))
-        results.write(answer)
+        results.write(reply)
     results.write(TERMINATOR)
     return results.getvalue()
 
@@ -297,11 +297,11 @@ def _children(replica: ReplicaState, connection: ClientConnection, parent: bytes
     """Return the encoded vector of a znode's children's names. A refused request sets no watch."""
     if watch:
         _reserve_watch(connection, parent)
-    answer = replica.children_cache.get(parent, partial(_reserve_reply, replica, connection, parent))
-    _check_reply_size(replica, parent, len(answer))
+    reply = replica.children_cache.get(parent, partial(_reserve_reply, replica, connection, parent))
+    _check_reply_size(replica, parent, len(reply))
     if watch:
         replica.watches.watch_children(parent, connection)
-    return answer
+    return reply
 
 
 def _reserve_watch(connection: ClientConnection, path: bytes) -> None:

@@ -627,9 +627,9 @@ class LeaderRole:
 
     def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
-        passes = self.replica.extension
-        if isinstance(message, Forwards) and passes is not None:
-            passes.take_forwards(self.replica, self, link, server_id, message.forwards, self._take_forward)
+        extension = self.replica.extension
+        if isinstance(message, Forwards) and extension is not None:
+            extension.take_forwards(self.replica, self, link, server_id, message.forwards, self._take_forward)
         elif isinstance(message, Forwards):
             for forward in message.forwards:
                 self._take_forward(link, server_id, forward)
@@ -644,11 +644,11 @@ class LeaderRole:
                 self.touch(session_id)
         elif isinstance(message, SyncRequest):
             ticket = self._ensemble.confirm_leadership()
-            answer = Synced(SYNCED, message.ticket, self._newest_zxid)
+            reply = Synced(SYNCED, message.ticket, self._newest_zxid)
             if ticket:
-                self._unconfirmed.append((ticket, (link, answer)))
+                self._unconfirmed.append((ticket, (link, reply)))
             else:
-                self._ensemble.relay(link, answer)
+                self._ensemble.relay(link, reply)
         elif isinstance(message, Revalidate):
             self.replica.stats.sessions_revalidated += 1
             self._revalidate_for_learner(link, server_id, message)
@@ -901,7 +901,7 @@ def _claims_of(proposals: list[Proposal]) -> Claims:
         if type(remote) is RemoteRequester:
             code, body = proposal.failure or (0, b"")
             claims[remote.link].append((index, remote.ticket, code, body))
-    return {link: tuple(answers) for link, answers in claims.items()}
+    return {link: tuple(replies) for link, replies in claims.items()}
 
 
 def _count_within(proposals: list[Proposal], bytes_max: int) -> int:

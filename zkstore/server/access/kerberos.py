@@ -45,9 +45,9 @@ class KerberosLogIn:
 
     def _step(self, token: bytes) -> bytes | None:
         if not self._context.is_complete:
-            answer = self._context.step(token)
-            if answer or not self._context.is_complete:
-                return answer
+            response = self._context.step(token)
+            if response or not self._context.is_complete:
+                return response
         if not self._has_offered:
             self._has_offered = True
             return self._context.wrap(NO_SECURITY_LAYER)

@@ -77,10 +77,10 @@ def finished_writes(proposals: Iterable[Proposal], *, has_failed: bool = False) 
     """Select the proposals that the audit log records."""
     found = []
     for proposal in proposals:
-        asker = proposal.connection
-        if isinstance(asker, ClientConnection):
+        requester = proposal.connection
+        if isinstance(requester, ClientConnection):
             failed = has_failed or proposal.failure is not None
-            found.append(FinishedWrite(proposal, asker, asker.identities, failed))
+            found.append(FinishedWrite(proposal, requester, requester.identities, failed))
         elif not has_failed and _is_end_of_session(proposal.txn):
             found.append(FinishedWrite(proposal, None, (), has_failed=False))
     return found
@@ -96,21 +96,23 @@ def _is_end_of_session(txn: Any) -> bool:
 
 def events(write: FinishedWrite) -> Iterator[AuditEvent]:
     """Yield the events of one write, in order."""
-    proposal, asker, identities, has_failed = write
+    proposal, requester, identities, has_failed = write
     txn: Any = proposal.txn  # The txn's first field determines its type.
-    if not has_failed and _is_end_of_session(txn) and (asker is None or txn[0] == CLOSE_SESSION):
+    if not has_failed and _is_end_of_session(txn) and (requester is None or txn[0] == CLOSE_SESSION):
         for path in txn[4] if txn[0] == CLOSE_SESSION else (txn[4],):
             yield AuditEvent(SESSION_ENDED, txn[1], path=path)
         return
     operation = _OPERATIONS.get(proposal.opcode)
-    if asker is None or operation is None:
+    if requester is None or operation is None:
         return
     opcode, request = proposal.opcode, proposal.request
     result = "failure" if has_failed else "success"
     path = znode_type = acl = None
     if opcode == _MULTI:
         if not has_failed:
-            yield from _changes(AuditEvent(operation, asker.session_id, identities, asker.peer[0]), txn, request)
+            yield from _changes(
+                AuditEvent(operation, requester.session_id, identities, requester.peer[0]), txn, request
+            )
             return
     elif opcode == _RECONFIG:
         path = None if has_failed else CONFIG
@@ -118,7 +120,7 @@ def events(write: FinishedWrite) -> Iterator[AuditEvent]:
         path = _requested_path(request) if has_failed else txn[4]
         znode_type = _requested_type(opcode, request) if opcode in _CREATES else None
         acl = _requested_acl(request) if opcode == _SET_ACL else None
-    yield AuditEvent(operation, asker.session_id, identities, asker.peer[0], path, znode_type, acl, result)
+    yield AuditEvent(operation, requester.session_id, identities, requester.peer[0], path, znode_type, acl, result)
 
 
 def _changes(event: AuditEvent, txn: Any, request: bytes) -> Iterator[AuditEvent]:

@@ -49,8 +49,8 @@ class HistoryQuery(NamedTuple):
 def decode_query(replica: ReplicaState, lookup: HistoryRead) -> HistoryQuery:
     """Decode a request that is ready to run. Raises TruncatedRecordError."""
     request = HistoryRequest.decode(Reader(lookup.body))
-    asker = HistoryAccess(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
-    return HistoryQuery(request, asker, replica.tree.zxid, min(REPLY_BYTES, replica.frame_bytes_max // 2))
+    access = HistoryAccess(lookup.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+    return HistoryQuery(request, access, replica.tree.zxid, min(REPLY_BYTES, replica.frame_bytes_max // 2))
 
 
 class HistoryStore(Protocol):
@@ -177,8 +177,8 @@ class HistoryReader:
         return image, names, False
 
     def _slice(self, query: HistoryQuery) -> dict[str, Any]:
-        view, asker = self._view(query), query.access
-        if not self._clearances.may_copy_all(asker, view, query.end_zxid):
+        view, access = self._view(query), query.access
+        if not self._clearances.may_copy_all(access, view, query.end_zxid):
             raise NoAuthError(ROOT)
         rows: list[tuple[bytes, bytes]] = []
         size, is_last = 0, True
@@ -186,7 +186,7 @@ class HistoryReader:
             if size > query.reply_bytes:
                 is_last = False
                 break
-            if not asker.may_copy(view.zxid, record, self._live_record(path)):
+            if not access.may_copy(view.zxid, record, self._live_record(path)):
                 raise NoAuthError(ROOT)  # The ACL was tightened after the check above.
             rows.append((path, record))
             size += len(path) + len(record) + 10
@@ -194,7 +194,7 @@ class HistoryReader:
         found: dict[str, Any] = {"zxid": view.zxid, "rows": rows, "is_last": is_last}
         if query.request.after is None:
             sessions = view.sessions
-            known = _sessions_for(asker, sessions, self._tree().sessions)
+            known = _sessions_for(access, sessions, self._tree().sessions)
             digest = view.digest - sum(session_digest(number, each) for number, each in sessions.items())
             found |= {"digest": digest & DIGEST_MASK, "crc": self._store.crc_at(view), "sessions": known}
         return found
@@ -212,20 +212,20 @@ class HistoryReader:
         return found, True
 
     def _events(self, query: HistoryQuery) -> tuple[list[walk.Event], int, int]:
-        after, end, asker = query.request.zxid, query.end_zxid, query.access
+        after, end, access = query.request.zxid, query.end_zxid, query.access
         root = query.request.path or ROOT
         hearing = None
-        if not asker.is_super:
-            asker.check_readable(root, self._live_record(root))
-            hearing = walk.ForwardEventFilter(asker, root, self._live_record, lambda path: self._view(query).get(path))
+        if not access.is_super:
+            access.check_readable(root, self._live_record(root))
+            hearing = walk.ForwardEventFilter(access, root, self._live_record, lambda path: self._view(query).get(path))
         segments = self._store.segments(after, end)
         return walk.events(segments, after, end, root, hearing, query.reply_bytes)
 
 
 def _sessions_for(
-    asker: HistoryAccess, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
+    access: HistoryAccess, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
 ) -> dict[int, tuple[int, bytes]]:
     """Return the sessions of a historical tree. Only super sees passwords, and sessions that have since ended."""
-    if asker.is_super:
+    if access.is_super:
         return {number: (each.timeout_ms, each.password) for number, each in sessions.items()}
     return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in live_tree}

@@ -50,10 +50,10 @@ class PeerAddresses:
 
     def refresh(self) -> None:
         """Dial the servers in the current configuration, and those in a pending one."""
-        peer, greeting = self._peer, self._links.admission
+        peer, handshake = self._peer, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
-            greeting.ensemble_id = peer.ensemble_id
+            handshake.ensemble_id = peer.ensemble_id
         peer.established_peers = self._links.elders
         memberships = (peer.config, peer.pending_config, peer.local_members)
         if memberships == self._memberships or peer.is_catching_up:
@@ -65,15 +65,15 @@ class PeerAddresses:
         if peer.config.version and peer.local_members is None:
             self._on_members(self._for_own_files(peer.config))
         self._links.set_members(self._with_dialable_hosts(peer.addresses))
-        greeting.ensemble_version = peer.required_version
-        greeting.lines = self._lines(*memberships)
+        handshake.ensemble_version = peer.required_version
+        handshake.lines = self._lines(*memberships)
         if self._config.server_id in peer.config.by_id:
             self._is_member, self._was_agreed = True, peer.config.version > 0
         else:
             self._on_not_member()
         now = peer.own_line
         if now is not None:
-            greeting.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
+            handshake.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
             before, self._line = self._line, now
             if before is not None:
                 self._move(before, now)

@@ -140,8 +140,8 @@ class Ensemble:
 
 def _wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
     deadline_s = time.monotonic() + timeout_s
-    while (answer := poll()) is None:
+    while (reply := poll()) is None:
         if time.monotonic() > deadline_s:
             raise ServerFailedError(f"{message} after {timeout_s:g} s")
         time.sleep(_POLL_S)
-    return answer
+    return reply

@@ -370,9 +370,9 @@ class Leader:
         if not self._handles:
             return
         if claims:
-            for link, answers in claims.items():
+            for link, replies in claims.items():
                 if link in self._handles:
-                    self._handles[link].claims[segment.last_zxid] = answers
+                    self._handles[link].claims[segment.last_zxid] = replies
         for handle in list(self._handles.values()):
             self._feed(handle)
 

@@ -232,11 +232,11 @@ def test_saying_more_than_is_on_disk_is_seen(stage: Stage, message: LinkMessage 
 
 
 def test_an_epoch_that_is_answered_twice_is_seen(stage: Stage) -> None:
-    answer = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
-    stage.observer.said(3, answer)
-    stage.observer.said(3, answer._replace(adopted_epoch=-1))
+    reply = EpochAck(messages.EPOCH_ACK, 1, 1, 0, 0)
+    stage.observer.said(3, reply)
+    stage.observer.said(3, reply._replace(adopted_epoch=-1))
     assert stage.broken() == []
-    stage.observer.said(3, answer)
+    stage.observer.said(3, reply)
     assert stage.broken() == ["I1"]
 
 

@@ -265,8 +265,8 @@ def test_a_client_that_hops_is_at_the_next_server_soon(stage: Stage, quietly: bo
 def test_answers_may_come_in_pieces(stage: Stage) -> None:
     server = stage.welcome()
     calls = [stage.client.request(Opcode.SYNC, PathRequest(b"/")) for _ in range(2)]
-    answers = b"".join(jute.buffer(ReplyHeader(call.xid, 4, 0).encode() + b"body") for call in calls)
-    for byte in answers:
+    replies = b"".join(jute.buffer(ReplyHeader(call.xid, 4, 0).encode() + b"body") for call in calls)
+    for byte in replies:
         server.ear.received(bytes([byte]))
     assert [(call.zxid, call.body) for call in calls] == [(4, b"body")] * 2
     assert stage.client.pending_count == 0
